@@ -8,15 +8,14 @@ import pytest
 
 from tests.lab.drains import __main__ as command
 from tests.lab.drains.nodes import put_right
-from tests.lab.moves.__main__ import standing
-from tests.lab.moves.stand import Stand
+from tests.lab.moves.stand import Stand, standing
 
 SAMPLE = ("steered", "starting", "whole")
 
 
 @pytest.fixture(scope="module")
 def stand() -> Iterator[Stand]:
-    with standing() as made:
+    with standing("drains") as made:
         yield made
 
 

@@ -10,14 +10,14 @@ from tests.lab.moves import __main__ as command
 from tests.lab.moves.attempt import attempt
 from tests.lab.moves.cells import CELLS, Cell, Harm, Moment, Part, chosen
 from tests.lab.moves.guest import boots, counts, written_twice
-from tests.lab.moves.stand import Stand
+from tests.lab.moves.stand import Stand, standing
 
 SAMPLE = chosen(["target-daemon/kill/answer", "connection/cut/switching", "source-host/lose"])
 
 
 @pytest.fixture(scope="module")
 def stand() -> Iterator[Stand]:
-    with command.standing() as made:
+    with standing("sample") as made:
         yield made
 
 

@@ -18,20 +18,16 @@ import sys
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState, PlannedWay, StepState
 from tests.lab.drains.crowd import Watch
-from tests.lab.moves.host import Host
-from tests.lab.moves.stand import NAMES, Stand
+from tests.lab.moves.stand import NAMES, Stand, standing
 from tests.lab.road.bridge import make_bridge
 from tests.lab.road.guest import BUSY, PORT, check_kept, make_guest
 from tests.lab.road.writer import Writer
-from tests.support.lab import Lab
 
 GUESTS = 4
 DRAIN_SECONDS = 600.0
@@ -72,25 +68,13 @@ def soak(drains: int, name: str = "", *, minutes: float = math.inf) -> Soaked:
 
     :raises AssertionError: where a drain fails, or a guest or a write is lost.
     """
-    lab = Lab(name or "soak")
-    try:
-        if not name:
-            lab("down")
-            lab("up", "--hosts", str(len(NAMES)))
-        hosts = [Host(lab, one) for one in NAMES]
-        for host in hosts:
-            make_bridge(host)
-        with TemporaryDirectory() as directory, Stand(lab, Path(directory)) as stand:
-            network = hosts[0].address.rpartition(".")[0]
-            guests = {f"soak{at}": f"{network}.{200 + at}" for at in range(1, GUESTS + 1)}
-            with ExitStack() as stack:
-                for guest, address in guests.items():
-                    stack.callback(_remove, stand.ask(), guest)
-                    make_guest(stand.ask(), address, guest, also=BUSY)
-                return _drained(stand, guests, drains, minutes * 60)
-    finally:
-        if not name:
-            lab("down")
+    with standing("soak", name, prepare=make_bridge) as stand, ExitStack() as stack:
+        network = stand.first.address.rpartition(".")[0]
+        guests = {f"soak{at}": f"{network}.{200 + at}" for at in range(1, GUESTS + 1)}
+        for guest, address in guests.items():
+            stack.callback(_remove, stand.ask(), guest)
+            make_guest(stand.ask(), address, guest, also=BUSY)
+        return _drained(stand, guests, drains, minutes * 60)
 
 
 def _drained(stand: Stand, guests: Mapping[str, str], drains: int, seconds: float) -> Soaked:

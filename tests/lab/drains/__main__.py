@@ -20,8 +20,7 @@ from typing import NamedTuple
 
 from tests.lab.drains import by_command, by_playbook
 from tests.lab.drains.nodes import put_right
-from tests.lab.moves.__main__ import standing
-from tests.lab.moves.stand import Stand
+from tests.lab.moves.stand import Stand, standing
 
 
 class Scenario(NamedTuple):
@@ -96,7 +95,7 @@ def main(arguments: list[str] | None = None) -> int:
         for name, scenario in SCENARIOS.items():
             print(f"{name:<12}{scenario.seen}")
         return 0
-    with standing(options.lab) as stand:
+    with standing("drains", options.lab) as stand:
         found = run(stand, options.only or SCENARIOS)
     print(table(found))
     return 1 if any(one.wrong for one in found.values()) else 0

@@ -15,15 +15,11 @@ import argparse
 import signal
 import sys
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from collections.abc import Iterable
 
 from tests.lab.moves.attempt import attempt
 from tests.lab.moves.cells import Cell, Harm, Moment, Part, chosen
-from tests.lab.moves.stand import NAMES, Stand
-from tests.support.lab import Lab
+from tests.lab.moves.stand import Stand, standing
 
 WIDTH = 16
 
@@ -39,7 +35,7 @@ def main(arguments: list[str] | None = None) -> int:
     if options.list:
         print(*cells, sep="\n")
         return 0
-    with standing(options.lab) as stand:
+    with standing("moves", options.lab) as stand:
         found = run(stand, cells)
     print(table(found))
     return 1 if any(found.values()) else 0
@@ -75,22 +71,6 @@ def table(found: dict[Cell, str]) -> str:
                 lines.append("".join(f"{word:<{WIDTH}}" for word in (part, harm, *marks)))
     wrong = sum(map(bool, found.values()))
     return "\n".join([*(line.rstrip() for line in lines), f"{len(found)} cells, {wrong} wrong"])
-
-
-@contextmanager
-def standing(name: str = "") -> Iterator[Stand]:
-    """The cluster: on hosts of its own, or on those of a lab that is up, and stays."""
-    lab = Lab(name or "moves")
-    with TemporaryDirectory() as directory:
-        try:
-            if not name:
-                lab("down")
-                lab("up", "--hosts", str(len(NAMES)))
-            with Stand(lab, Path(directory)) as stand:
-                yield stand
-        finally:
-            if not name:
-                lab("down")
 
 
 def _parser() -> argparse.ArgumentParser:

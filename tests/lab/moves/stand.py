@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import random
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from blixard.client.blocking import Client
@@ -27,6 +28,8 @@ MEMORY_MIB = 64
 WITNESS = "node3"
 NAMES = ("node1", "node2", WITNESS)
 IMAGE = "counting"
+RELEASE = "trixie"
+"""Without KVM, the QEMU of Debian 12 can lose what a guest writes while it moves."""
 
 
 class Late(AssertionError):
@@ -146,3 +149,30 @@ class Stand:
             return False
         ready = [one for one in members if one.votes and one.state is MemberState.READY]
         return len(ready) == len(NAMES)
+
+
+@contextmanager
+def standing(
+    name: str,
+    existing: str = "",
+    *,
+    release: str = RELEASE,
+    prepare: Callable[[Host], None] = lambda _host: None,
+) -> Iterator[Stand]:
+    """The cluster, on a new lab of this name, which is removed afterwards.
+
+    :param existing: a lab that is up, to be used instead. It stays.
+    :param prepare: done to each host before it joins the others.
+    """
+    lab = Lab(existing or name)
+    try:
+        if not existing:
+            lab("down")
+            lab("up", "--hosts", str(len(NAMES)), "--release", release)
+        for host in NAMES:
+            prepare(Host(lab, host))
+        with TemporaryDirectory() as directory, Stand(lab, Path(directory)) as stand:
+            yield stand
+    finally:
+        if not existing:
+            lab("down")

@@ -15,18 +15,14 @@ import signal
 import statistics
 import sys
 import time
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from blixard.client.blocking import Client
 from blixard.model.operation import OperationState
-from tests.lab.moves.host import Host
-from tests.lab.moves.stand import NAMES, Stand
+from tests.lab.moves.stand import NAMES, standing
 from tests.lab.road.bridge import make_bridge
 from tests.lab.road.guest import NAME, PORT, check_kept, make_guest
 from tests.lab.road.writer import Writer
-from tests.support.lab import Lab
 
 MOVE_SECONDS = 600.0
 
@@ -66,23 +62,12 @@ def travel(moves: int, name: str = "", *, minutes: float = math.inf) -> Journey:
 
     :raises AssertionError: where a move fails, or a write is lost.
     """
-    lab = Lab(name or "road")
-    try:
-        if not name:
-            lab("down")
-            lab("up", "--hosts", str(len(NAMES)))
-        hosts = [Host(lab, name) for name in NAMES]
-        for host in hosts:
-            make_bridge(host)
-        with TemporaryDirectory() as directory, Stand(lab, Path(directory)) as stand:
-            client, address = stand.ask(), f"{hosts[0].address.rpartition('.')[0]}.200"
-            make_guest(client, address)
-            journey = _moved(client, address, moves, minutes * 60)
-            client.delete_vm(NAME, force=True)
-            return journey
-    finally:
-        if not name:
-            lab("down")
+    with standing("road", name, prepare=make_bridge) as stand:
+        client, address = stand.ask(), f"{stand.first.address.rpartition('.')[0]}.200"
+        make_guest(client, address)
+        journey = _moved(client, address, moves, minutes * 60)
+        client.delete_vm(NAME, force=True)
+        return journey
 
 
 def _moved(client: Client, address: str, moves: int, seconds: float) -> Journey:
