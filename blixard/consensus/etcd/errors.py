@@ -24,4 +24,6 @@ class Compacted(Refused):
 
 
 class Full(Refused):
-    """etcd's database has reached its quota."""
+    """etcd's database has reached its quota. The write that reached it may have been carried out:
+    etcd checks once more as it applies it, and then only changes its answer.
+    """

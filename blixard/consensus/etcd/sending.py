@@ -9,8 +9,8 @@ import structlog
 
 from blixard.consensus.etcd import messages as m
 from blixard.consensus.etcd.client import EtcdClient
-from blixard.consensus.etcd.errors import Refused, Uncertain
-from blixard.consensus.etcd.layout import Layout, Parcel, pack, read, write
+from blixard.consensus.etcd.errors import Full, Refused, Uncertain
+from blixard.consensus.etcd.layout import Layout, Parcel, pack, read, unpack, write
 from blixard.consensus.etcd.options import BATCH_BYTES_MAX, Options
 from blixard.consensus.etcd.outbox import Outbox
 from blixard.consensus.etcd.presence import Office
@@ -135,7 +135,7 @@ class Sender:
         then: Iterable[Any],
         else_: Iterable[Any],
     ) -> m.Outcome | None:
-        """The outcome; None when etcd refused, and this node's parcel was given up for it."""
+        """The outcome; None when etcd refused, and the outbox knows what became of the parcel."""
         try:
             return await self._client.commit(conditions, then, else_)
         except Uncertain:
@@ -144,10 +144,23 @@ class Sender:
         except Refused as error:
             if own is None or own.number == self._in_doubt or self._outbox.offered:
                 raise
+            if isinstance(error, Full) and await self._got_through(own):
+                return None
             _log.error("etcd refused commands", commands=len(own.payloads), reason=str(error))
             reason = str(error)
             self._outbox.refuse_current(lambda: BlixardError(Code.UNAVAILABLE, reason))
             return None
+
+    async def _got_through(self, own: Parcel) -> bool:
+        """Whether etcd has the parcel although it answered that it is full."""
+        self._in_doubt = own.number  # until the answer is here
+        found = (await self._client.get(self._key)).items
+        self._in_doubt = 0
+        marks = [unpack(item, Parcel) for item in found]
+        if [(mark.origin, mark.number) for mark in marks] != [(own.origin, own.number)]:
+            return False
+        self._outbox.learn(found)
+        return True
 
     def _head(self, found: m.Found) -> tuple[int, int]:
         """The log's last index and the revision of its append; of an empty log 0 and 0."""

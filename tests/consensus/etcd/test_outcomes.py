@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import random
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.client import EtcdClient
+from blixard.consensus.etcd.errors import Full
 from tests.consensus.etcd.harness import Node, Work, check, lose_some_answers, make, running
 from tests.support.etcd import Etcd
 
@@ -42,6 +45,27 @@ async def test_commands_whose_answers_are_lost_are_in_the_log_once_however_it_fa
     access: Access, tmp_path: Path, seed: int
 ) -> None:
     await lose_and_check(access, tmp_path, seed=seed, count=400)
+
+
+async def test_a_command_that_a_full_etcd_carried_out_is_not_called_refused(
+    access: Access, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When etcd does so depends on when it last wrote its file, so the answer is changed here."""
+    commit = EtcdClient.commit
+
+    async def filling(client: EtcdClient, *transaction: Any) -> None:
+        monkeypatch.undo()
+        await commit(client, *transaction)
+        raise Full("database space exceeded")
+
+    nodes = [make(tmp_path, name, access) for name in ("appends", "offers")]
+    async with running(*nodes):
+        acknowledged = []
+        for number, node in enumerate(nodes):
+            acknowledged.append(await node.engine.propose(b"before %d" % number))
+            monkeypatch.setattr(EtcdClient, "commit", filling)
+            acknowledged.append(await node.engine.propose(b"filling %d" % number))
+        await check(nodes, acknowledged)
 
 
 def appenders_lease(nodes: list[Node]) -> str:
