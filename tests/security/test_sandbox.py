@@ -251,10 +251,11 @@ def test_the_user_for_images_is_the_packaged_one(
 
 
 def running(*command: str) -> bool:
-    wanted = "\0".join(command)
+    """Whether the program itself runs: the wrappers before it have not confined it yet."""
     for directory in Path("/proc").glob("[0-9]*"):
         try:
-            if (directory / "cmdline").read_text().rstrip("\0").endswith(wanted):
+            program, *arguments = (directory / "cmdline").read_text().rstrip("\0").split("\0")
+            if (Path(program).name, *arguments) == command:
                 return True
         except (FileNotFoundError, ProcessLookupError):
             continue

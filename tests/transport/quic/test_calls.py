@@ -148,6 +148,8 @@ async def test_a_node_that_was_started_anew_is_found_again(
     async with serving(dispatcher) as first:
         caller = client(engine, first.port)
         await caller.unary(LIST, r.ListVmsRequest())
+        (connection,) = caller._connections._held.values()
+    await connection.closed()  # a call that sets out before the caller has heard of it is lost
     second = Served(dispatcher, lambda *_: None, None)
     second.port = first.port
     await second.listen()

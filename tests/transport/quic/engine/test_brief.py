@@ -34,9 +34,11 @@ async def exchange(connection: Connection, lengths: range) -> None:
     ids=["loss", "reordering", "much loss"],
 )
 async def test_each_arrives_once_and_whole(path: Path) -> None:
+    # Where every fifth packet is lost, so are two pings in a row now and then.
+    patient = Settings(idle_seconds=PATIENCE)
     async with (
-        serving() as server,
-        calling() as engine,
+        serving(patient) as server,
+        calling(patient) as engine,
         UdpRelay(server.port, path, seed=1) as relay,
     ):
         connection = await engine.connect(
