@@ -64,20 +64,17 @@ components = st.text(
 
 names = st.from_regex(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", fullmatch=True)
 macs = st.binary(min_size=6, max_size=6).map(lambda raw: bytes((raw[0] & 0xFE, *raw[1:])).hex(":"))
+_directories = st.lists(components, min_size=2, max_size=4)
+_files = st.lists(
+    components.filter(lambda name: name != "nvram.fd"), min_size=3, max_size=3, unique=True
+)
 
 
 @st.composite
 def domains(draw: st.DrawFn) -> Domain:
     """Domains that every backend accepts."""
-    directory = "/" + "/".join(draw(st.lists(components, min_size=2, max_size=4)))
-    inside = draw(
-        st.lists(
-            components.filter(lambda name: name != "nvram.fd"),
-            min_size=3,
-            max_size=3,
-            unique=True,
-        )
-    )
+    directory = "/" + "/".join(draw(_directories))
+    inside = draw(_files)
     vcpus, memory_mib = draw(st.integers(1, 512)), draw(st.integers(1, 1 << 20))
     base = draw(components)
     return Domain(
