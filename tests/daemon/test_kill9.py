@@ -170,8 +170,8 @@ async def test_an_answer_before_the_write_is_found(daemons: Daemons, tmp_path: P
     # Where the kill falls decides what is seen first: an object without its last write, also under
     # one that was cut off, or an answer that is not remembered.
     found = r"acknowledged, but|never written|half of|another answer|not known as answered"
-    with pytest.raises(AssertionError, match=found):
-        await kill_and_compare(daemons, tmp_path, SAMPLE, 1, WRITE_BEHIND)
+    with pytest.raises(AssertionError, match=found):  # the first kill that hits ends it
+        await kill_and_compare(daemons, tmp_path, ALL, 1, WRITE_BEHIND)
 
 
 @pytest.mark.slow
