@@ -21,6 +21,9 @@ from tests.support.daemon import DaemonProcess, scratch_directory
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+STARTING = frozenset({"daemons", "spawn", "complete", "begin"})
+"""Fixtures that start blixardd, blixard or Ansible, which costs a second or more each time."""
+
 
 def pytest_configure() -> None:
     # No test asserts on absolute time: the machine may be busy with something else. How many
@@ -83,6 +86,11 @@ def _places(config: pytest.Config, option: str) -> list[Path]:
 def _sampled(sample: str, item: pytest.Item) -> bool:
     share, _, text = sample.partition("/")
     return zlib.crc32(f"{text} {item.nodeid}".encode()) % int(share) == 0
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if not STARTING.isdisjoint(getattr(item, "fixturenames", ())):
+        item.add_marker(pytest.mark.programs)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 import pytest
@@ -21,12 +22,20 @@ def stand() -> Iterator[Stand]:
         yield made
 
 
-@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0, reason="entering the hosts needs root")
 @pytest.mark.slow
-@pytest.mark.timeout(3600)  # the base that hosts are made from takes minutes once
+@pytest.mark.timeout(1500)  # the base that hosts are made from takes minutes once
 @pytest.mark.parametrize("cell", SAMPLE, ids=str)
 def test_a_vm_runs_once_whatever_fails(stand: Stand, cell: Cell) -> None:
     attempt(stand, stand.make_vm(), cell)
+
+
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(3 * 3600)
+def test_so_it_does_in_all_other_cells(stand: Stand) -> None:
+    found = command.run(stand, (cell for cell in CELLS if cell not in SAMPLE))
+    assert not any(found.values()), command.table(found)
 
 
 def test_words_choose_cells() -> None:

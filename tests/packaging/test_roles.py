@@ -33,6 +33,7 @@ def test_what_is_documented_are_the_defaults(role: str) -> None:
     assert yaml.safe_load((ROLES / role / "defaults" / "main.yml").read_text()) == documented
 
 
+@pytest.mark.programs
 def test_settings_of_every_kind_arrive(tmp_path: Path) -> None:
     written, variables = tmp_path / "blixard.toml", tmp_path / "variables.json"
     variables.write_text(json.dumps({"blixard_settings": SETTINGS}))
@@ -101,6 +102,7 @@ def install(tmp_path: Path, home: Path, **variables: str) -> str:
     return done.stdout + done.stderr
 
 
+@pytest.mark.programs
 def test_the_password_of_a_package_index_is_shown_to_nobody(tmp_path: Path) -> None:
     pip, seen = tmp_path / "bin" / "pip", tmp_path / "seen"
     pip.parent.mkdir()
@@ -112,6 +114,7 @@ def test_the_password_of_a_package_index_is_shown_to_nobody(tmp_path: Path) -> N
     assert "correct-horse" not in said
 
 
+@pytest.mark.programs
 def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path) -> None:
     """And none of a version that has none: it could start nothing."""
     wheel, hook = tmp_path / "1" / "share" / "blixard", tmp_path / "qemu.d" / "blixard"
