@@ -23,6 +23,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import (
     lost,
 )
 from ansible_collections.blixard.core.plugins.module_utils._http import (
+    is_open,
     open_connection,
     read_endpoints,
     set_timeout,
@@ -90,6 +91,14 @@ class Client:
 
     def final(self, method, request, silence=None):
         """The last item of a server stream; `silence` bounds the seconds between two items."""
+        return self.stream(method, request, _last, silence)
+
+    def stream(self, method, request, consume, silence=None, once=False):
+        """What `consume` returns for the items of a server stream; it is called for each attempt.
+
+        :param silence: the most seconds between two items.
+        :param once: never repeat a request that may have been carried out.
+        """
         body = json.dumps(request).encode("utf-8")
 
         def attempt(connection, headers, endpoint):
@@ -98,16 +107,13 @@ class Client:
             response = _post(connection, method, headers, body)
             if response.status != 200:
                 return _reply(response, endpoint)
-            last = None
             try:
-                for last in _items(response, endpoint):
-                    continue
+                return consume(_items(response, endpoint))
             finally:
                 if not response.isclosed():
                     connection.close()
-            return last
 
-        return self._run(attempt, TRANSFER_SECONDS)
+        return self._run(_unrepeated(attempt) if once else attempt, TRANSFER_SECONDS)
 
     def upload(self, method, request, path, size):
         """Sends the file `path` of `size` bytes after `request`; returns the reply.
@@ -166,8 +172,10 @@ class Client:
         if left <= 0:
             raise late(endpoint.text, timeout)
         connection = self._connections.get(endpoint.text)
-        reused = connection is not None and connection.sock is not None
+        reused = connection is not None and is_open(connection)
         if not reused:
+            if connection is not None:
+                connection.close()
             connection = self._connect(endpoint, min(left, CONNECT_SECONDS))
         set_timeout(connection, left)
         try:
@@ -226,6 +234,31 @@ class Client:
         if self._caller:
             headers["Blixard-Caller"] = self._caller
         return headers
+
+
+def _last(items):
+    last = None
+    for last in items:
+        continue
+    return last
+
+
+def _unrepeated(attempt):
+    """`attempt`, with failures that are final unless the daemon was too busy to begin."""
+
+    def single(connection, headers, endpoint):
+        try:
+            return attempt(connection, headers, endpoint)
+        except ApiError as error:
+            if error.code != "resource_exhausted":
+                error.elsewhere = error.transient = False
+            raise
+        except (OSError, http.client.HTTPException) as error:
+            connection.close()
+            message = "{0}; the request may have been carried out".format(lost(error, endpoint))
+            raise ApiError("unavailable", message, endpoint=endpoint) from error
+
+    return single
 
 
 def _checked_token(token):

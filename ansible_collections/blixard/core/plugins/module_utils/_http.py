@@ -6,9 +6,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import http.client
 import io
 import os
+import select
 import socket
 import ssl
 
@@ -111,6 +113,15 @@ def open_connection(endpoint, ca_file, timeout):
     )
 
 
+def is_open(connection):
+    """Whether an idle connection can be used: it is readable only if the server has closed it."""
+    if connection.sock is None:
+        return False
+    poll = select.poll()
+    poll.register(connection.sock, select.POLLIN)
+    return not poll.poll(0)
+
+
 def set_timeout(connection, seconds):
     """Bounds each read and write of this connection from now on."""
     connection.timeout = seconds
@@ -208,5 +219,22 @@ def file_size(path):
         with open(path, "rb") as source:
             return os.fstat(source.fileno()).st_size
     except OSError as error:
-        message = "cannot read {0}: {1}".format(path, error.strerror)
-        raise ApiError("invalid_argument", message, field="path") from error
+        raise _unreadable(path, error) from error
+
+
+def file_sha256(path):
+    """Hex SHA-256 of a file, read in pieces. :raises ApiError: when it cannot be read."""
+    digest = hashlib.sha256()
+    try:
+        with open(path, "rb") as source:
+            for data in iter(lambda: source.read(CHUNK_BYTES), b""):
+                digest.update(data)
+    except OSError as error:
+        raise _unreadable(path, error) from error
+    return digest.hexdigest()
+
+
+def _unreadable(path, error):
+    # A task can run on the controller or on a target, so say which machine this is.
+    message = "cannot read {0} on {1}: {2}".format(path, socket.gethostname(), error.strerror)
+    return ApiError("invalid_argument", message, field="path")

@@ -6,12 +6,11 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._http import CHUNK_BYTES, file_size
+from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256, file_size
 from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, text_map
 
 WATCH_SILENCE_SECONDS = 90.0
@@ -235,19 +234,6 @@ def _lookup(client, params):
         if error.code == "not_found":
             return None
         raise
-
-
-def file_sha256(path):
-    """Hex SHA-256 of a file, read in pieces. :raises ApiError: when it cannot be read."""
-    digest = hashlib.sha256()
-    try:
-        with open(path, "rb") as source:
-            for data in iter(lambda: source.read(CHUNK_BYTES), b""):
-                digest.update(data)
-    except OSError as error:
-        message = "cannot read {0}: {1}".format(path, error.strerror)
-        raise ApiError("invalid_argument", message, field="path") from error
-    return digest.hexdigest()
 
 
 def _identity(params):
