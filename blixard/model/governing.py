@@ -50,8 +50,9 @@ class QuotaRecord(Value, frozen=True):
 
 
 class TenantQuota(Value, frozen=True):
-    """A tenant's limits, and what it uses now."""
+    """A tenant's limits, and what it uses now. Without `own` the limits are the default ones."""
 
     tenant: str = ""
     limits: Amounts = Amounts()
     used: Amounts = Amounts()
+    own: bool = False

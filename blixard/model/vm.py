@@ -64,6 +64,7 @@ class WaitCondition(StrEnum):
     CONSOLE = "console"
     PAUSED = "paused"
     AGENT = "agent"
+    DETACHED = "detached"
 
 
 class Firmware(StrEnum):

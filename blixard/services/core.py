@@ -294,9 +294,10 @@ class Request:
             retry_after=1.0,
         )
 
-    def rehearse(self, *bodies: c.Body | None) -> None:
+    def rehearse(self, *bodies: c.Body | None) -> ClusterState:
         """Apply decisions to a copy of the state: a dry run is refused as the call would be.
 
+        :returns: the copy, with the things of all tenants.
         :raises BlixardError: why a command would be refused.
         """
         state = whole = self.core.machine.state
@@ -309,6 +310,7 @@ class Request:
                 state, outcome = apply(state, command)
                 self._accepted(outcome)
                 self._warn(before, state, command.body)
+        return state
 
     async def note(self, body: c.Body) -> None:
         """Commit what comes before the call's own doing, and is not its result.

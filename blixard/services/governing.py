@@ -121,4 +121,5 @@ def _policy(record: PolicyRecord) -> Policy:
 
 def _quota(state: ClusterState, tenant: str) -> TenantQuota:
     limits = quotas.limits(state, tenant, state.level)
-    return TenantQuota(tenant=tenant, limits=limits, used=quotas.used(state, tenant, state.level))
+    used = quotas.used(state, tenant, state.level)
+    return TenantQuota(tenant=tenant, limits=limits, used=used, own=tenant in state.quotas)

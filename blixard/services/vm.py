@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import msgspec
 from msgspec.structs import replace
 
+from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -155,9 +156,11 @@ class VmService:
         core = ctx.core
         if request.dry_run:
             planned = plan(core.state, wish)
-            ctx.rehearse(planned.body)
+            after = ctx.rehearse(planned.body)
             record = core.state.vm(name_now(core.state, wish))
             reply = _apply_reply(core, record, _memo(planned), changed=planned.body is not None)
+            if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
+                reply = replace(reply, planned=replace(views.vm(new, core.state), uuid=""))
             return replace(reply, warnings=planned.warnings, nodes=planned.nodes)
         last = Plan(body=None)
 

@@ -58,7 +58,7 @@ def _met(record: VmRecord, condition: WaitCondition) -> bool:
         return state is VmState.RUNNING and bool(record.report.addresses)
     if condition is _W.AGENT:
         return state is VmState.RUNNING and record.report.agent_connected is True
-    return condition is _W.CONSOLE
+    return not record.detaching if condition is _W.DETACHED else condition is _W.CONSOLE
 
 
 async def wait_vm(core: Core, request: r.WaitVmRequest) -> r.WaitVmReply:

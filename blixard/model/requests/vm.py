@@ -61,7 +61,7 @@ class ApplyVmReply(Value, frozen=True):
     """`before` and `after` are YAML texts of the declared part, secrets as their fingerprints.
 
     `warnings` as in VmReply. `nodes` are there in a dry run for a new VM: where it would go, and
-    why to none of the others.
+    why to none of the others. So is `planned`: the VM as it would be created, without a UUID.
     """
 
     changed: bool = False
@@ -72,6 +72,7 @@ class ApplyVmReply(Value, frozen=True):
     reboot_required: bool = False
     warnings: tuple[str, ...] = ()
     nodes: tuple[NodeVerdict, ...] = ()
+    planned: Vm | None = None
 
 
 class RenameVmRequest(Value, frozen=True):
