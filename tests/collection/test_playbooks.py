@@ -160,7 +160,7 @@ def test_a_failure_shows_its_whole_message_and_its_fields(
         [task("vm", name="web1", vcpus=0, _register="it", _ignore_errors=True), keep(kept)],
         BLIXARD_ENDPOINT=api.endpoint,
     )
-    assert "TASK [Do it] ignored: spec.vcpus: 0 is too small\n" in done.stdout
+    assert "TASK [Do it] ignored: vcpus: 0 is too small\n" in done.stdout
     assert json.loads(kept.read_text())["error"]["code"] == "invalid_argument"
     done = play([task("vm", name="web1", state="sideways")], BLIXARD_ENDPOINT=api.endpoint)
     assert done.returncode == 2

@@ -3,58 +3,108 @@ requires_ansible: ">=2.18.0"
 
 action_groups:
   all:
+    - blixard_cluster
+    - blixard_cluster_info
     - blixard_image
     - blixard_image_info
+    - blixard_network_info
     - blixard_node
     - blixard_node_info
     - blixard_operation_info
+    - blixard_operation_wait
+    - blixard_policy
+    - blixard_quota
+    - blixard_token
     - blixard_vm
+    - blixard_vm_copy
+    - blixard_vm_exec
     - blixard_vm_info
     - blixard_vm_migrate
     - blixard_vm_snapshot
+    - blixard_vms
     - blixard_volume
 
 # blixard.core.vm is the short way to write blixard.core.blixard_vm.
 plugin_routing:
   modules:
+    cluster:
+      redirect: blixard.core.blixard_cluster
+    cluster_info:
+      redirect: blixard.core.blixard_cluster_info
     image:
       redirect: blixard.core.blixard_image
     image_info:
       redirect: blixard.core.blixard_image_info
+    network_info:
+      redirect: blixard.core.blixard_network_info
     node:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
     operation_info:
       redirect: blixard.core.blixard_operation_info
+    operation_wait:
+      redirect: blixard.core.blixard_operation_wait
+    policy:
+      redirect: blixard.core.blixard_policy
+    quota:
+      redirect: blixard.core.blixard_quota
+    token:
+      redirect: blixard.core.blixard_token
     vm:
       redirect: blixard.core.blixard_vm
+    vm_copy:
+      redirect: blixard.core.blixard_vm_copy
+    vm_exec:
+      redirect: blixard.core.blixard_vm_exec
     vm_info:
       redirect: blixard.core.blixard_vm_info
     vm_migrate:
       redirect: blixard.core.blixard_vm_migrate
     vm_snapshot:
       redirect: blixard.core.blixard_vm_snapshot
+    vms:
+      redirect: blixard.core.blixard_vms
     volume:
       redirect: blixard.core.blixard_volume
   action:
+    cluster:
+      redirect: blixard.core.blixard_cluster
+    cluster_info:
+      redirect: blixard.core.blixard_cluster_info
     image:
       redirect: blixard.core.blixard_image
     image_info:
       redirect: blixard.core.blixard_image_info
+    network_info:
+      redirect: blixard.core.blixard_network_info
     node:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
     operation_info:
       redirect: blixard.core.blixard_operation_info
+    operation_wait:
+      redirect: blixard.core.blixard_operation_wait
+    policy:
+      redirect: blixard.core.blixard_policy
+    quota:
+      redirect: blixard.core.blixard_quota
+    token:
+      redirect: blixard.core.blixard_token
     vm:
       redirect: blixard.core.blixard_vm
+    vm_copy:
+      redirect: blixard.core.blixard_vm_copy
+    vm_exec:
+      redirect: blixard.core.blixard_vm_exec
     vm_info:
       redirect: blixard.core.blixard_vm_info
     vm_migrate:
       redirect: blixard.core.blixard_vm_migrate
     vm_snapshot:
       redirect: blixard.core.blixard_vm_snapshot
+    vms:
+      redirect: blixard.core.blixard_vms
     volume:
       redirect: blixard.core.blixard_volume

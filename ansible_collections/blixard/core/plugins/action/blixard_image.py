@@ -5,7 +5,8 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE
-from ansible_collections.blixard.core.plugins.module_utils._image import ensure
+from ansible_collections.blixard.core.plugins.module_utils._errors import naming
+from ansible_collections.blixard.core.plugins.module_utils._image import checked_sha256, ensure
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
 
 
@@ -13,7 +14,29 @@ class ActionModule(ApiAction):
     """Calls the API from the controller where it can; see plugin_utils._action."""
 
     SPEC = IMAGE
-    SEARCHED_PATHS = ("path",)
+    SEARCHED_PATHS = ("path", "controller_path")
 
     def perform(self, client, params):
         return ensure(client, params, self._task.check_mode)
+
+    def on_target(self, args, params, task_vars):
+        args = dict(args)
+        if not args.pop("controller_path", None) or params["state"] == "absent":
+            result = super().on_target(args, params, task_vars)
+            if params["path"] and _lacks_file(result):
+                result["msg"] += ". That is the target; for a file on the controller use controller_path"
+            return result
+        path = self.find_file("controller_path", params["controller_path"])
+        with naming({"path": "controller_path"}):
+            args["sha256"] = checked_sha256(path, params["sha256"])
+        if not self._task.async_val:  # an async task can run its module only once
+            # Images are large, and the checksum is enough if the cluster has the content.
+            result = super().on_target(dict(args), params, task_vars)
+            if not _lacks_file(result):
+                return result
+        return super().on_target(dict(args, path=self.send_file(path)), params, task_vars)
+
+
+def _lacks_file(result):
+    error = result.get("error") or {}
+    return (error.get("code"), error.get("field")) == ("invalid_argument", "path")

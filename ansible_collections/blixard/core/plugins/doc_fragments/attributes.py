@@ -10,6 +10,10 @@ class ModuleDocFragment:
 
     DOCUMENTATION = r"""
 options: {}
+notes:
+  - An option that is an empty string counts as not set. The exceptions are required options,
+    C(name), C(version) and C(tenants), and the options where empty is a value, which are C(cdrom),
+    C(content), C(description), C(network_config), C(reason) and C(user_data).
 attributes:
   check_mode:
     description: Can run in C(check_mode) and return changed status prediction without modifying target.

@@ -124,6 +124,7 @@ VM = {
                 "console",
                 "paused",
                 "agent",
+                "detached",
             ],
         },
         wait_for_console={"type": "str"},
@@ -148,6 +149,7 @@ IMAGE = {
         version={"type": "str", "default": "1"},
         state={"type": "str", "choices": ["present", "absent"], "default": "present"},
         path={"type": "path"},
+        controller_path={"type": "path"},
         node_path={"type": "str"},
         url={"type": "str"},
         sha256={"type": "str"},
@@ -160,7 +162,7 @@ IMAGE = {
         wait={"type": "bool", "default": True},
         wait_timeout={"type": "int", "default": 3600},
     ),
-    "mutually_exclusive": [("path", "node_path", "url")],
+    "mutually_exclusive": [("path", "controller_path", "node_path", "url")],
 }
 
 IMAGE_INFO = {
@@ -248,4 +250,139 @@ OPERATION_INFO = {
         wait_timeout={"type": "float", "default": 3600.0},
     ),
     "mutually_exclusive": [("id", "vm"), ("id", "node")],
+}
+
+OPERATION_WAIT = {
+    "argument_spec": _with_connection(
+        id={"type": "str", "required": True},
+        wait_timeout={"type": "float", "default": 3600.0},
+    )
+}
+
+_NOT_PER_VM = ("name", "new_name", "new_tenant", "wait", "wait_timeout", *_with_connection())
+# Without their defaults, which would hide whether an item has set the option.
+_PER_VM = {
+    name: {key: value for key, value in option.items() if key != "default"}
+    for name, option in VM["argument_spec"].items()
+    if name not in _NOT_PER_VM
+}
+
+VMS = {
+    "argument_spec": _with_connection(
+        vms={
+            "type": "list",
+            "elements": "dict",
+            "required": True,
+            "options": dict(_PER_VM, name={"type": "str", "required": True}),
+        },
+        defaults={"type": "dict", "options": _PER_VM},
+        selector={"type": "dict"},
+        purge={"type": "bool", "default": False},
+        concurrency={"type": "int", "default": 8},
+        fail_fast={"type": "bool", "default": False},
+        wait={"type": "bool", "default": True},
+        wait_timeout={"type": "float", "default": 300.0},
+    )
+}
+
+VM_EXEC = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        argv={"type": "list", "elements": "str"},
+        shell={"type": "str"},
+        stdin={"type": "str"},
+        env={"type": "dict"},
+        creates={"type": "str"},
+        removes={"type": "str"},
+        exec_timeout={"type": "int", "default": 60},
+        wait={"type": "bool", "default": True},
+        wait_timeout={"type": "float", "default": 300.0},
+    ),
+    "mutually_exclusive": [("argv", "shell")],
+    "required_one_of": [("argv", "shell")],
+}
+
+VM_COPY = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        direction={"type": "str", "choices": ["to_vm", "from_vm"], "default": "to_vm"},
+        src={"type": "str"},
+        content={"type": "str", "no_log": True},
+        dest={"type": "str", "required": True},
+        mode={"type": "raw"},
+        force={"type": "bool", "default": True},
+        wait={"type": "bool", "default": True},
+        wait_timeout={"type": "float", "default": 300.0},
+    ),
+    "mutually_exclusive": [("src", "content")],
+    "required_one_of": [("src", "content")],
+    "required_if": [("direction", "from_vm", ("src",))],
+}
+
+CLUSTER = {
+    "argument_spec": _with_connection(
+        placement={
+            "type": "dict",
+            "options": {
+                "strategy": {"type": "str", "choices": ["most_free", "least_free", "spread"]},
+                "memory_overcommit": {"type": "float"},
+                "cpu_overcommit": {"type": "float"},
+                "host_memory": {"type": "str"},
+                "free_disk": {"type": "float"},
+                "enforce": {"type": "bool"},
+            },
+        },
+        images={
+            "type": "dict",
+            "options": {
+                "replicas": {"type": "int"},
+                "predict": {"type": "bool"},
+                "unused_days": {"type": "int"},
+                "versions": {"type": "int"},
+            },
+        },
+        raise_platform={"type": "bool", "default": False},
+        balance={"type": "bool", "default": False},
+        wait={"type": "bool", "default": True},
+        wait_timeout={"type": "float", "default": 3600.0},
+    )
+}
+
+CLUSTER_INFO = {"argument_spec": _with_connection()}
+
+NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"type": "str"})}
+
+QUOTA = {
+    "argument_spec": _with_connection(
+        tenant={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent"], "default": "present"},
+        vms={"type": "int"},
+        vcpus={"type": "int"},
+        memory={"type": "str"},
+        disk={"type": "str"},
+        images={"type": "int"},
+    )
+}
+
+POLICY = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent"], "default": "present"},
+        text={"type": "str"},
+    ),
+    "required_if": [("state", "present", ("text",))],
+}
+
+TOKEN = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent"], "default": "present"},
+        role={"type": "str", "choices": ["admin", "operator", "viewer", "auditor", "metrics"]},
+        tenants={"type": "list", "elements": "str"},
+        delegated={"type": "bool"},
+        ttl={"type": "str"},
+        regenerate={"type": "str", "choices": ["never", "if_different", "always"], "default": "never"},
+        dest={"type": "path"},
+    ),
+    "required_if": [("state", "present", ("role",))],
 }

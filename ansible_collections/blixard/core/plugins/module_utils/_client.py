@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import copy
 import http.client
 import json
 import os
@@ -134,6 +135,12 @@ class Client:
                     connection.close()
 
         return self._run(attempt, TRANSFER_SECONDS)
+
+    def for_thread(self):
+        """A client with the same settings and its own connections; threads cannot share one."""
+        other = copy.copy(self)
+        other._connections = {}
+        return other
 
     def close(self):
         """Closes the kept connections; the client may be used again."""

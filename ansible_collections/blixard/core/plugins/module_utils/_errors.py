@@ -10,7 +10,9 @@ import getpass
 import re
 import socket
 import ssl
+from contextlib import contextmanager
 
+from ansible_collections.blixard.core.plugins.module_utils._options import option_of, with_options
 
 _BROUGHT = re.compile(r"name|snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume)")
 """Fields that name what a task can make: VMs, snapshots, images and volumes."""
@@ -42,6 +44,7 @@ class ApiError(Exception):
         self.code = code
         self.message = message
         self.field = field
+        self.option = option_of(field)
         self.retry_after = retry_after
         self.endpoint = endpoint
         self.elsewhere = elsewhere
@@ -50,6 +53,16 @@ class ApiError(Exception):
 
     def __str__(self):
         return "{0}: {1}".format(self.field, self.message) if self.field else self.message
+
+    def after(self, result):
+        """This error, with the task's result so far as its `partial`."""
+        self.partial = dict(result, **self.partial)
+        return self
+
+    def for_task(self):
+        """The error as text that names the task's option, not the API's field."""
+        message = with_options(self.message)
+        return "{0}: {1}".format(self.option, message) if self.option else message
 
     def foreseen(self, subject):
         """What check mode says of `subject` where something is missing that an earlier task would
@@ -61,7 +74,7 @@ class ApiError(Exception):
         return {
             "changed": True,
             "msg": "{0} would be changed, once there is what it needs".format(subject),
-            "warnings": [warning.format(subject, self)],
+            "warnings": [warning.format(subject, self.for_task())],
         }
 
     def result(self):
@@ -73,7 +86,17 @@ class ApiError(Exception):
             "retry_after": self.retry_after,
             "endpoint": self.endpoint,
         }
-        return dict(self.partial, failed=True, msg=str(self), error=error)
+        return dict(self.partial, failed=True, msg=self.for_task(), error=error)
+
+
+@contextmanager
+def naming(options):
+    """Errors in this block name the option that `options` has for their field."""
+    try:
+        yield
+    except ApiError as error:
+        error.option = options.get(error.field, error.option)
+        raise
 
 
 def from_reply(status, payload, endpoint):

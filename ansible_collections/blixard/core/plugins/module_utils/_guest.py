@@ -14,11 +14,11 @@ import base64
 import hashlib
 import os
 import tempfile
-from contextlib import contextmanager, suppress
 from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._files import replacing, writing
 from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256, file_size
 
 STDIN_BYTES_MAX = 1 << 20
@@ -100,7 +100,7 @@ def put_file(client: Client, name: str, source: str, path: str, mode: int = 0o64
 
 def put_bytes(client: Client, name: str, data: bytes, path: str, mode: int = 0o644) -> GuestFile:
     """Like `put_file`, for content in memory."""
-    with _writing(tempfile.gettempdir()), tempfile.NamedTemporaryFile() as source:
+    with writing(tempfile.gettempdir()), tempfile.NamedTemporaryFile() as source:
         source.write(data)
         source.flush()
         return put_file(client, name, source.name, path, mode)
@@ -134,34 +134,17 @@ def fetch_file(
 
     :param mode: by default the guest's, reduced by `local_mode`.
     """
-    with _writing(destination):
-        handle, temporary = tempfile.mkstemp(
-            prefix=".blixard-", dir=os.path.dirname(os.path.abspath(destination))
-        )
-        try:
-            with os.fdopen(handle, "wb") as target:
+    with replacing(destination) as target:
 
-                def write(data: bytes) -> None:
-                    with _writing(destination):  # or the client would blame its connection
-                        target.write(data)
+        def write(data: bytes) -> None:
+            with writing(destination):  # or the client would blame its connection
+                target.write(data)
 
-                found = read_file(client, name, path, write)
-                os.fchmod(handle, local_mode(found.mode) if mode is None else mode)
-            os.replace(temporary, destination)
-        finally:
-            with suppress(FileNotFoundError):
-                os.unlink(temporary)
+        found = read_file(client, name, path, write)
+        os.fchmod(target.fileno(), local_mode(found.mode) if mode is None else mode)
     return found
 
 
 def local_mode(mode: int) -> int:
     """A guest is not trusted to make a local file setuid, or writable by others."""
     return mode & 0o755
-
-
-@contextmanager
-def _writing(path: str) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise ApiError("failed_precondition", f"cannot write {path}: {error.strerror}") from error

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
 from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256, file_size
 from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, text_map
 
@@ -36,6 +36,9 @@ def ensure(client, params, check_mode):
 
 
 def _present(client, params, check_mode):
+    if params["controller_path"]:
+        with naming({"path": "controller_path"}):
+            return _from_path(client, dict(params, path=params["controller_path"]), check_mode)
     if params["path"]:
         return _from_path(client, params, check_mode)
     if params["sha256"]:
@@ -140,10 +143,7 @@ def _from_path(client, params, check_mode):
     # With a checksum the file is read only where the name is new: it may be an old one's.
     reply = _apply(client, params, wanted, check_mode or bool(params["sha256"]))
     if params["sha256"] and _is_new(reply) and (check_mode or not reply["needs_content"]):
-        found = file_sha256(params["path"])
-        if found != params["sha256"].lower():
-            message = "expected {0}, {1} has {2}".format(params["sha256"], params["path"], found)
-            raise ApiError("invalid_argument", message, field="sha256")
+        checked_sha256(params["path"], params["sha256"])
     if params["sha256"] and not check_mode and reply["changed"] and not reply["needs_content"]:
         reply = _apply(client, params, wanted, False)
     if reply["needs_content"] and not check_mode:
@@ -155,6 +155,15 @@ def _from_path(client, params, check_mode):
         )
         return _brought(params, reply, sent, wanted["sha256"], size)
     return _compared(params, reply, wanted["sha256"], size, check_mode)
+
+
+def checked_sha256(path, expected):
+    """The checksum of a file. :raises ApiError: if another one is expected."""
+    found = file_sha256(path)
+    if expected and found != expected.lower():
+        message = "expected {0}, {1} has {2}".format(expected, path, found)
+        raise ApiError("invalid_argument", message, field="sha256")
+    return found
 
 
 def _from_node_checked(client, params, check_mode):
@@ -217,10 +226,14 @@ def _import(client, params):
     if params["url"]:
         method = "VmImageService/FetchVmImage"
         request["url"] = params["url"]
-    else:
+    elif params["node_path"]:
         method = "VmImageService/ShareVmImage"
         request["path"] = params["node_path"]
-    last = client.final(method, request, silence=IMPORT_SILENCE_SECONDS)
+    else:
+        message = "the cluster does not have this content: give path, controller_path, node_path or url"
+        raise ApiError("invalid_argument", message, field="path")
+    with naming({"path": "node_path"}):
+        last = client.final(method, request, silence=IMPORT_SILENCE_SECONDS)
     if last is None or last["phase"] != "done":
         message = "the node ended the import without saying that it is done"
         raise ApiError("internal", message, endpoint=", ".join(params["endpoint"]))
@@ -266,7 +279,7 @@ def _brought(params, compared, sent, sha256, size):
 
 def _compared(params, reply, sha256, size, check_mode):
     changed = reply["changed"] or reply["needs_content"]
-    text = "{0}, sha256 {1}…".format(megabytes(size), sha256[:4])
+    text = "{0}, sha256 {1}…".format(megabytes(size) if size else _label(params), sha256[:4])
     if not changed:
         text += " is already there"
     elif check_mode:

@@ -44,14 +44,19 @@ def _seen(client, name):
     by_name = {one["name"]: one for one in members}
     nodes = client.call(LIST, {})["nodes"]
     nodes = [dict(one, member=by_name.get(one["name"])) for one in nodes if name in (None, one["name"])]
-    voters = [one for one in members if one["votes"]]
-    away = sum(one["state"] != "ready" for one in voters)
     return {
         "changed": False,
         "nodes": nodes,
-        "can_miss": max(0, (len(voters) - 1) // 2 - away),
+        "can_miss": spare_voters(members),
         "msg": "1 node" if len(nodes) == 1 else "{0} nodes".format(len(nodes)),
     }
+
+
+def spare_voters(members):
+    """How many more voters can fail before the cluster loses its majority."""
+    voters = [one for one in members if one["votes"]]
+    away = sum(one["state"] != "ready" for one in voters)
+    return max(0, (len(voters) - 1) // 2 - away)
 
 
 def _missing(client, result, can_miss):

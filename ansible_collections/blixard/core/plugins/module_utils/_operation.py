@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import time
 
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+
 WAIT_MARGIN_SECONDS = 10.0
 """The daemon ends a wait itself; this is how much longer the client listens."""
 
@@ -34,6 +36,29 @@ def info(client, params):
         found = [wait_for(client, one, end) for one in found]
     count = "1 operation" if len(found) == 1 else "{0} operations".format(len(found))
     return {"changed": False, "operations": found, "msg": count}
+
+
+def wait(client, params, check_mode):
+    """The result of waiting for one operation. :raises ApiError: unless it completes in time."""
+    if check_mode and not params["id"]:
+        return {"changed": False, "operation": None, "msg": "the operation is only planned"}
+    found = client.call(GET, {"id": params["id"]})["operation"]
+    operation = completed(client, found, params["wait_timeout"])
+    message = "operation {0} completed in {1:.1f} s".format(operation["id"], took(operation))
+    return {"changed": False, "operation": operation, "msg": message}
+
+
+def completed(client, operation, seconds):
+    """The operation once it has completed. :raises ApiError: otherwise, with it in `partial`."""
+    try:
+        operation = wait_for(client, operation, time.monotonic() + seconds)
+        if operation["state"] != "completed":
+            ended = "failed" if operation["state"] == "failed" else "was cancelled"
+            words = ["operation {0} {1}".format(operation["id"], ended), operation["message"]]
+            raise ApiError("failed_precondition", ": ".join(filter(None, words)))
+    except ApiError as error:
+        raise error.after({"operation": operation})
+    return operation
 
 
 def several(client):

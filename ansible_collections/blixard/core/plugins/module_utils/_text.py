@@ -14,6 +14,7 @@ _SIZE = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*(MiB|GiB|TiB)?", re.IGNORECASE)
 _MIB = {"mib": 1, "gib": 1 << 10, "tib": 1 << 20}
 _ESCAPES = re.compile(r"\x1b(?:\[[0-9;?]*[ -/]*[@-~]|[ -/]*[0-~])")
 _CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f]+")
+_SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 LINE_CHARS = 100
 
 
@@ -31,6 +32,20 @@ def mib(field, text):
         message = "{0!r} is not a whole number of MiB".format(text)
         raise ApiError("invalid_argument", message, field=field)
     return int(size)
+
+
+def seconds(field, text):
+    """A number of seconds, or a text such as ``30d``, in seconds. :raises ApiError: otherwise."""
+    match = re.fullmatch(r"([0-9]+)\s*([smhd]?)", text.strip())
+    if match is None:
+        message = "{0!r} is not a duration: give seconds, or a text like 90m, 12h or 30d"
+        raise ApiError("invalid_argument", message.format(text), field=field)
+    return int(match.group(1)) * _SECONDS[match.group(2)]
+
+
+def counted(number, noun):
+    """``1 node``, ``3 nodes``."""
+    return "{0} {1}{2}".format(number, noun, "" if number == 1 else "s")
 
 
 def text_map(field, value):

@@ -11,6 +11,7 @@ import time
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._home import bring
+from ansible_collections.blixard.core.plugins.module_utils._planned import outline
 from ansible_collections.blixard.core.plugins.module_utils._text import (
     brief_line,
     mib,
@@ -55,7 +56,7 @@ IMPOSSIBLE = {
     "started": ("stopped", "absent", "paused"),
     "stopped": ("running", "absent", "address", "paused", "agent"),
     "present": ("absent",),
-    "absent": ("running", "stopped", "defined", "address", "console", "paused", "agent"),
+    "absent": ("running", "stopped", "defined", "address", "console", "paused", "agent", "detached"),
     "paused": ("running", "stopped", "absent", "address", "agent"),
     "restarted": ("stopped", "absent", "paused"),
 }
@@ -85,7 +86,7 @@ def ensure(client, params, check_mode):
             raise
         if error.field == "spec.image" and params["image"] is None:
             error.code = "not_found"  # the VM itself, which only an image could make
-        return dict(_result(name, _UNKNOWN), **error.foreseen(name))
+        return {**_result(name, _UNKNOWN), **error.foreseen(name), **_planned(request, _UNKNOWN)}
     result = _result(name, reply)
     if params["new_name"] and not check_mode:
         params = dict(params, name=params["new_name"])
@@ -103,10 +104,53 @@ def ensure(client, params, check_mode):
         result["console_line"] = console_line
         if waited["vm"]:
             result["node"] = waited["vm"]["node"]
+    if params["wait"] and not check_mode and "update disks" in reply["actions"]:
+        _wait_detached(client, params, result)
     result["msg"] = _message(params, reply, result, check_mode, time.monotonic() - began)
     if state != "absent":
         bring(client, params, check_mode, result)
+        if check_mode and result["vm"] is None:
+            result.update(_planned(request, reply))
     return result
+
+
+def _planned(request, reply):
+    """Check mode's result for a new VM. Daemons before 0.9.0 return no planned VM."""
+    vm = reply.get("planned") or outline(request, SPEC_FIELDS.values())
+    return {"vm": vm, "node": vm["node"]}
+
+
+def _wait_detached(client, params, result):
+    """Wait until removed volumes are free, so that the next task can delete or attach them.
+
+    A guest may keep a volume until a later task stops it, so that is a warning and no failure.
+    """
+    if result["vm"]["status"]["state"] in ("paused", "failed"):
+        params = dict(params, wait_timeout=0.1)  # such a guest releases nothing
+    try:
+        waited = _wait(client, dict(params, wait_for_console=None), ["detached"])
+    except ApiError as error:
+        if error.code != "invalid_argument":  # daemons before 0.9.0 do not know the condition
+            warning = "{0} may still hold a removed volume: {1}".format(params["name"], error.message)
+            result.setdefault("warnings", []).append(warning)
+    else:
+        result["vm"] = waited["vm"]
+        result["waited"] += waited["waited_ms"] / 1000.0
+
+
+def with_agent(client, params, check_mode):
+    """Wait for the agent of a VM that is on. In check mode, returns warnings if it cannot be asked.
+
+    :raises ApiError: deadline_exceeded. Other problems are left to the call that needs the agent.
+    """
+    name = params["name"]
+    vms = _one(client, name)
+    if not vms or vms[0]["status"]["state"] in ("stopped", "paused", "failed"):
+        warning = "{0} is not running. Check mode assumes that an earlier task starts it"
+        return [warning.format(name)] if check_mode else []
+    if params["wait"] and not _met(vms[0], ["running", "agent"]):
+        _wait(client, dict(params, wait_for_console=None), ["agent"])
+    return []
 
 
 def info(client, params):

@@ -26,17 +26,25 @@ options:
   state:
     description:
       - V(present) makes sure that the image is there with this content. One that is new needs O(path),
-        O(node_path) or O(url).
+        O(controller_path), O(node_path) or O(url).
       - V(absent) deletes the image, which is refused while a VM is built on it.
     type: str
     choices: [present, absent]
     default: present
   path:
     description:
-      - File to upload. It lies where the call is made, see O(transport).
+      - File to upload. It lies where the call is made, see O(transport). In a play on the nodes
+        that is the node; use O(controller_path) for a file on the controller.
       - On the controller a relative path is looked for in the C(files) directories of the role
         and the playbook, then in the current directory.
     type: path
+  controller_path:
+    description:
+      - File on the controller to upload, wherever the call is made. A relative path is searched like O(path).
+      - If the call is made on the target and the cluster lacks the content, the file is first copied to
+        Ansible's temporary directory there, which needs room for it.
+    type: path
+    version_added: "0.9.0"
   node_path:
     description: File on the node, below one of its configured import directories. Nothing is uploaded.
     type: str
@@ -225,19 +233,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE
-from ansible_collections.blixard.core.plugins.module_utils._client import client_for
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._image import ensure
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **IMAGE)
-    try:
-        result = ensure(client_for(module.params), module.params, module.check_mode)
-    except ApiError as error:
-        result = error.result()
-        module.fail_json(**result)
-    module.exit_json(**result)
+    finish(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

@@ -143,6 +143,8 @@ options:
     description:
       - Volumes to attach as further disks, all of them; one that is not listed is detached and kept.
         An empty list detaches all. A running guest gets and loses them at once, if it lets go.
+      - With O(wait) the task waits until detached volumes are free, and warns if the guest still holds one after
+        O(wait_timeout). Use O(wait_for=detached) to fail instead.
       - The guest finds a volume as C(/dev/disk/by-id/virtio-NAME), with the first 20 characters of
         its name.
     type: list
@@ -241,9 +243,10 @@ options:
       - What to wait for beyond O(state). V(address) is an IP address, V(console) needs
         O(wait_for_console), V(defined) means that the node has made the VM, V(agent) that the
         guest's qemu-guest-agent is connected.
+      - V(detached) means that the guest has released all volumes removed from O(disks). Added in version 0.9.0.
     type: list
     elements: str
-    choices: [running, stopped, defined, absent, address, console, paused, agent]
+    choices: [running, stopped, defined, absent, address, console, paused, agent, detached]
   wait_for_console:
     description:
       - Literal text to wait for on the serial console since the VM's last start.
@@ -425,7 +428,10 @@ EXAMPLES = r"""
 
 RETURN = r"""
 vm:
-  description: The VM after the task, as the API shows it; null when it is absent.
+  description:
+    - The VM after the task, as the API shows it; null when it is absent.
+    - In check mode an existing VM is shown as it is, and a new one as planned, with an empty C(uuid) and no
+      addresses. If its image does not exist yet, C(spec) has only what the task sets, and the rest is null or empty.
   returned: success
   type: dict
   sample:
@@ -546,19 +552,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
-from ansible_collections.blixard.core.plugins.module_utils._client import client_for
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **VM)
-    try:
-        result = ensure(client_for(module.params), module.params, module.check_mode)
-    except ApiError as error:
-        result = error.result()
-        module.fail_json(**result)
-    module.exit_json(**result)
+    finish(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

@@ -123,19 +123,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_INFO
-from ansible_collections.blixard.core.plugins.module_utils._client import client_for
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
 from ansible_collections.blixard.core.plugins.module_utils._vm import info
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **VM_INFO)
-    try:
-        result = info(client_for(module.params), module.params)
-    except ApiError as error:
-        result = error.result()
-        module.fail_json(**result)
-    module.exit_json(**result)
+    finish(module, info)
 
 
 if __name__ == "__main__":

@@ -209,19 +209,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_MIGRATE
-from ansible_collections.blixard.core.plugins.module_utils._client import client_for
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._migrate import ensure
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **VM_MIGRATE)
-    try:
-        result = ensure(client_for(module.params), module.params, module.check_mode)
-    except ApiError as error:
-        result = error.result()
-        module.fail_json(**result)
-    module.exit_json(**result)
+    finish(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

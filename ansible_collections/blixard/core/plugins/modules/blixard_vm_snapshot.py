@@ -152,19 +152,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_SNAPSHOT
-from ansible_collections.blixard.core.plugins.module_utils._client import client_for
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
 from ansible_collections.blixard.core.plugins.module_utils._snapshot import ensure
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **VM_SNAPSHOT)
-    try:
-        result = ensure(client_for(module.params), module.params, module.check_mode)
-    except ApiError as error:
-        result = error.result()
-        module.fail_json(**result)
-    module.exit_json(**result)
+    finish(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

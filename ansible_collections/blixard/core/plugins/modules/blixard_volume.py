@@ -84,14 +84,10 @@ EXAMPLES = r"""
     name: web1
     disks: []
 
-- name: Delete it once the guest has let go of it
+- name: Delete it
   blixard.core.blixard_volume:
     name: data
     state: absent
-  register: deleted
-  until: deleted is succeeded
-  retries: 5
-  delay: 2
 """
 
 RETURN = r"""
@@ -153,19 +149,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VOLUME
-from ansible_collections.blixard.core.plugins.module_utils._client import client_for
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
 from ansible_collections.blixard.core.plugins.module_utils._volume import ensure
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **VOLUME)
-    try:
-        result = ensure(client_for(module.params), module.params, module.check_mode)
-    except ApiError as error:
-        result = error.result()
-        module.fail_json(**result)
-    module.exit_json(**result)
+    finish(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

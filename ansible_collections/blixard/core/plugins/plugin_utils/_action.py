@@ -11,11 +11,13 @@ import os
 from ansible import constants as C
 from ansible.errors import AnsibleError
 from ansible.module_utils.common.arg_spec import ArgumentSpecValidator
+from ansible.module_utils.errors import UnsupportedError
 from ansible.plugins.action import ActionBase
 from ansible_collections.blixard.core.plugins.module_utils._argspec import CONNECTION_ENV
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._http import read_endpoints
+from ansible_collections.blixard.core.plugins.plugin_utils._empty import without_empty
 from ansible_collections.blixard.core.plugins.plugin_utils._secrets import (
     secrets_of,
     without_secrets,
@@ -40,22 +42,46 @@ class ApiAction(ActionBase):
         """The task's result. :raises ApiError: as the API does."""
         raise AssertionError("a subclass defines perform")
 
+    def on_target(self, args, params, task_vars):
+        """The result of the module, run on the target with `args`. :raises ApiError: in subclasses."""
+        return self._execute_module(module_args=args, task_vars=task_vars, wrap_async=self._wraps_async())
+
+    def find_file(self, option, path):
+        """The absolute path of a file on the controller. :raises ApiError: if there is none."""
+        try:
+            return self._find_needle("files", path)
+        except AnsibleError as error:
+            if os.path.isfile(path):
+                return os.path.abspath(path)
+            raise ApiError("invalid_argument", str(error), field=option) from error
+
+    def send_file(self, path):
+        """Copy a file of the controller to the task's directory on the target; its path there."""
+        shell = self._connection._shell
+        directory = shell.tmpdir or self._make_tmp_path()
+        there = shell.join_path(directory, "source")
+        self._transfer_file(path, there)
+        self._fixup_perms2((directory, there))
+        return there
+
     def run(self, tmp=None, task_vars=None):
         result = super().run(tmp, task_vars)
-        args, warnings = as_texts(self.SPEC["argument_spec"], self._args())
+        spec = self.SPEC["argument_spec"]
+        args, warnings = as_texts(spec, without_empty(spec, self._task.args))
         validator = ArgumentSpecValidator(**self.SPEC)
-        checked = validator.validate(args)
+        checked = validator.validate(self._with_environment(args))
         params = checked.validated_parameters
-        secrets = secrets_of(self.SPEC["argument_spec"], params)
+        secrets = secrets_of(spec, params)
         if checked.error_messages:
-            message = "; ".join(checked.error_messages)
+            message = "; ".join(self._worded(error) for error in checked.errors.errors)
             return without_secrets({"failed": True, "msg": message}, secrets)
         refusal = self._refusal(params)
         if refusal:
             return {"failed": True, "msg": refusal}
         try:
             if not self._from_controller(params):
-                return _warned(self._run_module(result, task_vars), warnings)
+                result.update(self._run_module(args, params, task_vars))
+                return _warned(result, warnings)
             self._find_files(params)
             result.update(self.perform(client_for(params), params))
         except ApiError as error:
@@ -65,12 +91,18 @@ class ApiAction(ActionBase):
             result["invocation"] = {"module_args": params}
         return without_secrets(result, secrets)
 
-    def _args(self):
+    def _worded(self, error):
+        """A validation error in the words of Ansible's own modules."""
+        if isinstance(error, UnsupportedError):
+            return "Unsupported parameters for ({0}) module: {1}".format(self._task.action, error.msg)
+        return error.msg
+
+    def _with_environment(self, args):
         """The task's arguments, with what the task's `environment` adds to them.
 
         A module would find that in its own environment; this process has the controller's.
         """
-        args = dict(self._task.args)
+        args = dict(args)
         environment = {}
         self._compute_environment_string(environment)
         for option, variable in CONNECTION_ENV.items():
@@ -101,32 +133,27 @@ class ApiAction(ActionBase):
         user = self.get_become_option("become_user") or "root"
         return not (os.geteuid() == 0 and user == "root")
 
-    def _run_module(self, result, task_vars):
-        wrap_async = self._task.async_val and not self._connection.has_native_async
-        args, _warnings = as_texts(self.SPEC["argument_spec"], self._task.args)
-        result.update(
-            self._execute_module(module_args=args, task_vars=task_vars, wrap_async=wrap_async)
-        )
-        if not wrap_async:
-            self._remove_tmp_path(self._connection._shell.tmpdir)
-        return result
+    def _wraps_async(self):
+        return self._task.async_val and not self._connection.has_native_async
+
+    def _run_module(self, args, params, task_vars):
+        try:
+            return self.on_target(args, params, task_vars)
+        finally:
+            if not self._wraps_async():
+                self._remove_tmp_path(self._connection._shell.tmpdir)
 
     def _find_files(self, params):
         for option in self.SEARCHED_PATHS:
-            path = params[option]
-            if not path or os.path.isabs(path):
-                continue
-            try:
-                params[option] = self._find_needle("files", path)
-            except AnsibleError as error:
-                if not os.path.isfile(path):
-                    raise ApiError("invalid_argument", str(error), field=option) from error
+            if params[option] and not os.path.isabs(params[option]):
+                params[option] = self.find_file(option, params[option])
 
 
 def _warned(result, warnings):
     """The result with these warnings before its own."""
+    warnings = warnings + list(result.pop("warnings", ()))
     if warnings:
-        result["warnings"] = warnings + list(result.get("warnings", ()))
+        result["warnings"] = warnings
     return result
 
 

@@ -15,8 +15,19 @@ PART_HIDDEN = "********"
 
 def secrets_of(argument_spec, params):
     """The values given for options that are not to be logged, the longest first."""
-    hidden = (name for name, option in argument_spec.items() if option.get("no_log"))
-    return sorted({str(params[name]) for name in hidden if params.get(name)}, key=len, reverse=True)
+    return sorted(set(_secrets(argument_spec, params)), key=len, reverse=True)
+
+
+def _secrets(spec, given):
+    if isinstance(given, (list, tuple)):
+        for item in given:
+            yield from _secrets(spec, item)
+    elif isinstance(given, dict):
+        for name, option in spec.items():
+            if option.get("no_log") and given.get(name):
+                yield str(given[name])
+            elif "options" in option:
+                yield from _secrets(option["options"], given.get(name))
 
 
 def without_secrets(value, secrets):

@@ -16,7 +16,7 @@ from datetime import datetime
 import yaml
 
 CLOUD_CONFIG = "#cloud-config\n"
-_SIZES = ("memory", "max_memory", "disk", "size")
+_SIZES = ("memory", "max_memory", "disk", "size", "host_memory")
 _AS_YAML = ("user_data", "network_config")
 
 
@@ -35,6 +35,9 @@ def as_texts(spec, args, within=""):
         elif option.get("type", "str") == "str" and not isinstance(value, (str, type(None))):
             result[name], warning = _text(name, value, field, option.get("no_log"))
             warnings += [warning] if warning else []
+        elif "options" in option and isinstance(value, Mapping):
+            result[name], found = as_texts(option["options"], value, field + ".")
+            warnings += found
         elif option.get("type") == "dict" and isinstance(value, Mapping):
             texts = {key: item for key, item in value.items() if isinstance(item, float)}
             warnings += [_text("", item, field + "." + str(key), False)[1] for key, item in texts.items()]
@@ -59,6 +62,8 @@ def _text(name, value, field, secret):
     """What a value that is no text is as one, and a warning or ''."""
     if name in _AS_YAML and isinstance(value, Mapping):
         return _yaml(name, plain(value)), ""
+    if name == "content" and isinstance(value, (Mapping, list)):
+        return json.dumps(plain(value), default=str), ""  # as ansible.builtin.copy does
     if isinstance(value, int) and not isinstance(value, bool):
         if name != "mac":
             return value, ""  # its digits are the text

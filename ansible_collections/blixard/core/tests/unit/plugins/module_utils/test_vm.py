@@ -79,8 +79,8 @@ def test_only_the_options_given_are_sent(api, client):
 def test_check_mode_foresees_what_earlier_tasks_bring(api, client, code, field, given):
     api.script(APPLY, error(code, "it is not there", field=field))
     result = run(client, check_mode=True, **given)
-    assert (result["changed"], result["vm"]) == (True, None)
-    assert field + ": it is not there" in result["warnings"][0]
+    assert (result["changed"], result["vm"]["spec"]["name"]) == (True, "web1")
+    assert field.replace("spec.", "") + ": it is not there" in result["warnings"][0]
     with pytest.raises(ApiError, match="it is not there"):
         run(client, **given)
 

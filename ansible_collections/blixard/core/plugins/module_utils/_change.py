@@ -1,0 +1,31 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Task results for changes that the collection compares itself, where the API has no dry run."""
+
+from __future__ import annotations
+
+import json
+from typing import Mapping
+
+
+def diff(subject: str, before: Mapping | str | None, after: Mapping | str | None) -> dict:
+    """A diff as Ansible shows it. None stands for something that does not exist."""
+    return {"before": _text(before), "after": _text(after), "before_header": subject, "after_header": subject}
+
+
+def change(subject: str, before: Mapping | str | None, after: Mapping | str | None, check_mode: bool) -> dict:
+    """``changed``, ``diff`` and ``msg`` of a task that takes `subject` from `before` to `after`."""
+    if before == after:
+        done = "is already absent" if after is None else "is already as wanted"
+    else:
+        done = "created" if before is None else "removed" if after is None else "updated"
+        done = "would be " + done if check_mode else done
+    return {"changed": before != after, "diff": diff(subject, before, after), "msg": f"{subject} {done}"}
+
+
+def _text(value: Mapping | str | None) -> str:
+    if value is None or isinstance(value, str):
+        return value or ""
+    return "".join(f"{key}: {json.dumps(item)}\n" for key, item in value.items())

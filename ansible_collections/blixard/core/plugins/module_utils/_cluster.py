@@ -1,0 +1,159 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Shows and changes what applies to the whole cluster."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._nodes import MEMBERS, spare_voters
+from ansible_collections.blixard.core.plugins.module_utils._operation import completed, several
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
+
+
+class Rules(NamedTuple):
+    """A group of settings: its two methods, and the field for each suboption."""
+
+    read: str
+    write: str
+    fields: dict
+
+
+RULES = {
+    "placement": Rules(
+        "ClusterService/GetPlacementRules",
+        "ClusterService/SetPlacementRules",
+        {
+            "strategy": "strategy",
+            "memory_overcommit": "memory_per_mille",
+            "cpu_overcommit": "cpus_per_mille",
+            "host_memory": "host_memory_mib",
+            "free_disk": "free_disk_per_mille",
+            "enforce": "enforced",
+        },
+    ),
+    "images": Rules(
+        "ClusterService/GetImageRules",
+        "ClusterService/SetImageRules",
+        {name: name for name in ("replicas", "predict", "unused_days", "versions")},
+    ),
+}
+_SCALED = {"memory_overcommit": (1000, 0.001, 1000), "cpu_overcommit": (1000, 0.001, 10000), "free_disk": (10, 0, 90)}
+"""Factor to the API's thousandths, and the range, which the API would report in its own unit."""
+_PLATFORM = "ClusterService/GetPlatform"
+
+
+def info(client: Client, params: dict) -> dict:
+    """The cluster's status, members and settings."""
+    status = client.call("ClusterService/GetClusterStatus", {})
+    members = client.call(MEMBERS, {})
+    platform = client.call(_PLATFORM, {})
+    nodes = status["nodes"]
+    return {
+        "changed": False,
+        "cluster": dict(
+            status,
+            members=members["members"],
+            level=members["level"],
+            can_miss=spare_voters(members["members"]),
+            versions=sorted({node["version"] for node in nodes}),
+        ),
+        **{group: _as_options(rules, client.call(rules.read, {})["rules"]) for group, rules in RULES.items()},
+        "platform": {key: platform[key] for key in ("current", "newest")},
+        "msg": f"{counted(len(nodes), 'node')}, {counted(status['vms'], 'VM')}, leader {status['leader']}",
+    }
+
+
+def ensure(client: Client, params: dict, check_mode: bool) -> dict:
+    """The task's result. :raises ApiError: with the changes made so far in `partial`."""
+    given = {group: _as_fields(group, params[group] or {}) for group in RULES}
+    result = {"changed": False, "diff": [], "msg": "", "warnings": [], "operation": None}
+    try:
+        for group, fields in given.items():
+            _set_rules(client, group, fields, check_mode, result)
+        if params["raise_platform"]:
+            _raise_platform(client, check_mode, result)
+        if params["balance"]:
+            _balance(client, params, check_mode, result)
+    except ApiError as error:
+        raise error.after(result)
+    return dict(result, msg=result["msg"] or "the cluster is already as wanted")
+
+
+def _set_rules(client: Client, group: str, given: dict, check_mode: bool, result: dict) -> None:
+    rules = RULES[group]
+    before = client.call(rules.read, {})["rules"]
+    after = dict(before, **given)
+    if after != before and not check_mode:
+        # Without "enforced" in the mask the API turns it on whenever a limit is set.
+        request = {"rules": after, "update_mask": [key for key in after if key in given or key == "enforced"]}
+        with naming({f"rules.{field}": f"{group}.{option}" for option, field in rules.fields.items()}):
+            result["warnings"] += client.call(rules.write, request).get("warnings", [])
+    result[group] = _as_options(rules, after)
+    _add(result, change(f"rules for {group}", _as_options(rules, before), result[group], check_mode))
+
+
+def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
+    before = client.call(_PLATFORM, {})["current"]
+    reply = client.call("ClusterService/RaisePlatform", {"dry_run": check_mode})
+    if reply["changed"]:
+        sides = (before, reply["newest" if check_mode else "current"])
+        old, new = (one and {key: one[key] for key in ("number", "machine", "cpus")} for one in sides)
+        _add(result, change("platform", old, new, check_mode))
+
+
+def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> None:
+    operation = several(client)
+    if operation and operation["kind"] == "balance_cluster":  # an interrupted run has begun it
+        _say(result, f"operation {operation['id']} was already balancing the cluster")
+    else:
+        reply = client.call("ClusterService/BalanceCluster", {"dry_run": check_mode})
+        operation = reply["operation"]
+        result["warnings"] += reply["warnings"]
+        if operation:
+            moves = [f"{step['name']} moves to {step['target']}\n" for step in operation["steps"]]
+            done = "would move" if check_mode else "moved" if params["wait"] else "will move"
+            message = f"{counted(len(moves), 'VM')} {done}"
+            _add(result, {"changed": True, "diff": {"prepared": "".join(moves)}, "msg": message})
+    if operation and params["wait"] and not check_mode:
+        operation = completed(client, operation, params["wait_timeout"])
+    result["operation"] = operation
+
+
+def _add(result: dict, part: dict) -> None:
+    if part["changed"]:
+        result["changed"] = True
+        result["diff"].append(part["diff"])
+        _say(result, part["msg"])
+
+
+def _say(result: dict, message: str) -> None:
+    result["msg"] += f"; {message}" if result["msg"] else message
+
+
+def _as_fields(group: str, options: dict) -> dict:
+    fields = RULES[group].fields
+    return {fields[name]: _field_value(group, name, value) for name, value in options.items() if value is not None}
+
+
+def _field_value(group: str, name: str, value: Any) -> Any:
+    if name == "host_memory":
+        return mib(f"{group}.{name}", value)
+    if name not in _SCALED:
+        return value
+    factor, least, most = _SCALED[name]
+    if not least <= value <= most:
+        raise ApiError("invalid_argument", f"must be from {least} to {most}", field=f"{group}.{name}")
+    return round(value * factor)
+
+
+def _as_options(rules: Rules, values: dict) -> dict:
+    return {
+        name: values[field] / _SCALED[name][0] if name in _SCALED else values[field]
+        for name, field in rules.fields.items()
+    }

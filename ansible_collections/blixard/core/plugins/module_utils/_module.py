@@ -1,0 +1,26 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""What every module does when it runs on a target."""
+
+from __future__ import annotations
+
+from typing import Any, Callable
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._client import client_for
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+
+
+def finish(module: AnsibleModule, perform: Callable[..., dict], *more: Any) -> None:
+    """End the module with the result or the error of ``perform(client, params, *more)``."""
+    try:
+        result = perform(client_for(module.params), module.params, *more)
+    except ApiError as error:
+        result = error.result()
+    for warning in result.pop("warnings", ()):
+        module.warn(warning)
+    if result.get("failed"):
+        module.fail_json(**result)
+    module.exit_json(**result)

@@ -1,0 +1,46 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""The names of API fields, translated to the options that set them."""
+
+from __future__ import annotations
+
+import re
+
+_PARENT = re.compile(r"^(spec|limits|placing)\.")
+_OPTIONS = {
+    "autostart_delay_seconds": "autostart_delay",
+    "deadline_seconds": "deadline",
+    "disk_mib": "disk",
+    "console_text": "wait_for_console",
+    "live_migration": "live",
+    "max_memory_mib": "max_memory",
+    "memory_mib": "memory",
+    "mib_per_second": "limit",
+    "on_node": "node",
+    "size_mib": "size",
+    "stop_timeout_seconds": "stop_timeout",
+    "target_node_id": "node",
+    "timeout_seconds": "wait_timeout",
+    "ttl_seconds": "ttl",
+    "vm_name": "name",
+    "wait_seconds": "wait_timeout",
+}
+_PLAIN_WORDS = {"conditions": "wait_for", "pins": "pinned", "prefetch": "prefetched"}
+"""Translated only as a field: in a message they may be ordinary words."""
+_IN_TEXT = re.compile(r"(?<!\S)(?:spec\.)?({0})\b".format("|".join(_OPTIONS)))
+
+
+def option_of(field: str) -> str:
+    """``disks[0].size`` for ``spec.disks[0].size_mib``."""
+    field = _PARENT.sub("", field)
+    if "labels." in field or field.startswith("metadata."):  # the rest is the user's own key
+        return field
+    names = {**_OPTIONS, **_PLAIN_WORDS}
+    return re.sub(r"\w+", lambda word: names.get(word[0], word[0]), field)
+
+
+def with_options(message: str) -> str:
+    """A message of the API with option names in place of field names."""
+    return _IN_TEXT.sub(lambda found: _OPTIONS[found[1]], message)

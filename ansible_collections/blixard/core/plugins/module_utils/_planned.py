@@ -1,0 +1,42 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""The VM that check mode returns when the cluster cannot plan it, as when its image is missing."""
+
+from __future__ import annotations
+
+from typing import Iterable
+
+
+def outline(request: dict, fields: Iterable[str]) -> dict:
+    """A VM with the keys of a real one, from an ApplyVm request. Unknown `fields` of its spec are None."""
+    spec = {**dict.fromkeys(fields), "labels": {}, "nics": [], "disks": [], **request["spec"]}
+    home = request.get("on_node", "").strip("*")
+    return {
+        "uuid": "",
+        "spec": dict(spec, user_data=""),
+        "status": {
+            "state": "creating",
+            "message": "",
+            "addresses": [],
+            "since_ms": 0,
+            "reboot_required": False,
+            "agent_connected": False,
+            "vcpus": 0,
+            "memory_mib": 0,
+            "machine": "",
+        },
+        "node": home,
+        "power": "running" if request["state"] in ("started", "restarted") else "stopped",
+        "image": spec["image"] or "",
+        "image_sha256": "",
+        "user_data_sha256": "",
+        "revision": 0,
+        "created_at_ms": 0,
+        "snapshots": [],
+        "reverting_to": "",
+        "tenant": request.get("tenant", ""),
+        "platform": 0,
+        "home": home,
+    }

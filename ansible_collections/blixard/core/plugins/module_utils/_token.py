@@ -1,0 +1,112 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Creates, replaces and revokes API tokens. The cluster gets only the hash of a secret."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._files import replacing
+from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
+from ansible_collections.blixard.core.plugins.module_utils._text import seconds
+
+CREATE, REVOKE = "TokenService/CreateToken", "TokenService/RevokeToken"
+_RIGHTS = ("role", "tenants", "delegated")
+
+
+def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict:
+    """The task's result; `no_log` is the task's keyword. :raises ApiError: as the API does."""
+    old = _active(client, params["name"])
+    if params["state"] == "absent":
+        if old and not check_mode:
+            client.call(REVOKE, {"id": old["id"]})
+        return _result(params, old, None, check_mode)
+    wanted = _wanted(params, old)
+    request = dict(wanted, ttl_seconds=seconds("ttl", params["ttl"] or "0"))
+    if old and not _must_replace(params, old, wanted):
+        return _result(params, old, old, check_mode)
+    if not params["dest"] and not no_log:
+        message = "the new secret would be logged: set no_log: true on the task, or write it to a file with dest"
+        raise ApiError("invalid_argument", message)
+    if check_mode:
+        planned = dict(wanted, id="", created_at_ms=0, expires_at_ms=0, revoked=False)
+        return _result(params, old, planned, check_mode)
+    if not params["dest"]:
+        new, secret = _create(client, request, old)
+        return dict(_result(params, old, new, check_mode), secret=secret)
+    with replacing(params["dest"]) as file:  # first, so that no token is made whose secret is lost
+        new, secret = _create(client, request, old)
+        file.write(f"{secret}\n".encode())
+    return _result(params, old, new, check_mode)
+
+
+def _active(client: Client, name: str) -> dict | None:
+    now_ms = client.call(HEALTH, {})["now_ms"]  # the cluster's clock decides what has expired
+    for token in client.call("TokenService/ListTokens", {})["tokens"]:
+        if token["name"] == name and not token["revoked"] and not 0 < token["expires_at_ms"] <= now_ms:
+            return token
+    return None
+
+
+def _wanted(params: dict, old: dict | None) -> dict:
+    """A replacement keeps what the task does not set, so it never gains tenants by accident."""
+    base = old or {"role": None, "tenants": [], "delegated": False}
+    rights = {key: base[key] if params[key] is None else params[key] for key in _RIGHTS}
+    return dict(rights, name=params["name"], tenants=sorted(set(rights["tenants"])))
+
+
+def _must_replace(params: dict, old: dict, wanted: dict) -> bool:
+    """:raises ApiError: if the token differs and may not be replaced."""
+    prefix = f"blx_{old['id']}_"
+    reasons = [f"it has {key} {old[key]}" for key in _RIGHTS if old[key] != wanted[key]]
+    if params["dest"] and not _begins_with(params["dest"], prefix.encode()):
+        reasons.append(f"its secret is not in {params['dest']}")
+    if not reasons and params["regenerate"] != "always":
+        return False
+    if params["regenerate"] == "never":
+        message = f"token {old['name']} exists, but {' and '.join(reasons)}. Set regenerate=if_different to replace it"
+        raise ApiError("failed_precondition", message)
+    if (params["token"] or "").strip().startswith(prefix):
+        message = f"token {old['name']} cannot replace itself: run this task with another token"
+        raise ApiError("failed_precondition", message)
+    return True
+
+
+def _begins_with(path: str, prefix: bytes) -> bool:
+    try:
+        with open(path, "rb") as file:
+            return file.read(len(prefix)) == prefix
+    except FileNotFoundError:
+        return False
+    except OSError as error:
+        raise ApiError("invalid_argument", f"cannot read {path}: {error.strerror}", field="dest") from error
+
+
+def _create(client: Client, request: dict, old: dict | None) -> tuple[dict, str]:
+    """The new token, and the text that its holder presents."""
+    secret = secrets.token_urlsafe(32)
+    request = dict(request, id=secrets.token_hex(6), secret_sha256=hashlib.sha256(secret.encode()).hexdigest())
+    try:
+        reply = client.call(CREATE, request)
+    except ApiError as error:
+        # Revoke only when the name is the obstacle: an invalid request must not cost the old token.
+        if not old or (error.code, error.field) != ("already_exists", "name"):
+            raise
+        client.call(REVOKE, {"id": old["id"]})
+        try:
+            reply = client.call(CREATE, request)
+        except ApiError as second:
+            second.message += "; the old token is revoked"
+            raise second.after({"changed": True})
+    return reply["token"], f"blx_{request['id']}_{secret}"
+
+
+def _result(params: dict, old: dict | None, new: dict | None, check_mode: bool) -> dict:
+    before, after = (one and {key: one[key] for key in ("id", *_RIGHTS)} for one in (old, new))
+    return dict(change(f"token {params['name']}", before, after, check_mode), token=new, secret=None)

@@ -1,0 +1,165 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Brings a set of VMs to a declared state, several at a time."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter, deque
+
+from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, text_map
+from ansible_collections.blixard.core.plugins.module_utils._vm import ensure as ensure_vm
+from ansible_collections.blixard.core.plugins.module_utils._vm import info
+
+CONCURRENCY_MAX = 64
+FAILURES_SHOWN = 5
+
+
+def ensure(client: Client, params: dict, check_mode: bool) -> dict:
+    """The task's result. :raises ApiError: if any VM fails, with all results in `partial`."""
+    selector = text_map("selector", params["selector"])
+    _check(params, selector)
+    wanted = [_merged(params, item, selector) for item in params["vms"]]
+    results = _apply_all(client, params, wanted, selector, check_mode)
+    # A VM that failed may be the replacement of one that would be purged.
+    if params["purge"] and not any(one["failed"] for one in results):
+        try:
+            unlisted = _unlisted(client, params, selector)
+        except ApiError as error:
+            raise error.after(_summary(results, len(wanted), check_mode))
+        results += _apply_all(client, params, unlisted, {}, check_mode)
+    result = _summary(results, len(wanted), check_mode)
+    failed = [one for one in results if one["failed"]]
+    if failed:
+        lines = [f"{one['name']}: {one['msg']}" for one in failed[:FAILURES_SHOWN]]
+        raise ApiError(failed[0]["error"]["code"], "\n".join([result["msg"], *lines])).after(result)
+    return result
+
+
+def _check(params: dict, selector: dict) -> None:
+    if params["vms"] is None:
+        raise ApiError("invalid_argument", "must be a list", field="vms")
+    if params["purge"] and not selector:
+        raise ApiError("invalid_argument", "purge needs at least one label here", field="selector")
+    if not 1 <= params["concurrency"] <= CONCURRENCY_MAX:
+        raise ApiError("invalid_argument", f"must be from 1 to {CONCURRENCY_MAX}", field="concurrency")
+    for name, times in Counter(item["name"] for item in params["vms"]).items():
+        if times > 1:
+            raise ApiError("invalid_argument", f"{name} is listed {times} times", field="vms")
+
+
+def _merged(params: dict, item: dict, selector: dict) -> dict:
+    """The options of blixard_vm for one item."""
+    options = {name: option.get("default") for name, option in VM["argument_spec"].items()}
+    options.update(wait=params["wait"], wait_timeout=params["wait_timeout"])
+    defaults = params["defaults"] or {}
+    for layer in (defaults, item):
+        options.update((name, value) for name, value in layer.items() if value is not None)
+    if options["state"] != "started" and item.get("state") not in (None, defaults.get("state")):
+        # The default conditions were written for another state.
+        options.update(wait_for=item.get("wait_for"), wait_for_console=item.get("wait_for_console"))
+    if options["labels"] is not None:
+        labels = text_map("labels", {**selector, **(defaults.get("labels") or {}), **options["labels"]})
+        if not selector.items() <= labels.items():
+            raise ApiError("invalid_argument", f"the labels of {item['name']} contradict it", field="selector")
+        options["labels"] = labels
+    return options
+
+
+def _unlisted(client: Client, params: dict, selector: dict) -> list[dict]:
+    """The options that delete each selected VM which the task does not list."""
+    request = {"labels": selector, "tenant": (params["defaults"] or {}).get("tenant") or ""}
+    names = {vm["spec"]["name"] for vm in client.call("VmService/ListVms", request)["vms"]}
+    names -= {item["name"] for item in params["vms"]}
+    return [_merged(params, {"name": name, "state": "absent"}, {}) for name in sorted(names)]
+
+
+def _apply_all(client: Client, params: dict, wanted: list[dict], selector: dict, check_mode: bool) -> list[dict]:
+    """A result for each VM, in order."""
+    skipped = {"changed": False, "failed": False, "skipped": True, "msg": "skipped after a failure"}
+    results = [dict(skipped, name=options["name"]) for options in wanted]
+    waiting = deque(enumerate(wanted))
+    crashes: list[Exception] = []
+
+    def work(own: Client) -> None:
+        try:
+            while True:
+                try:
+                    at, options = waiting.popleft()
+                except IndexError:
+                    return
+                results[at].update(_apply(own, options, selector, check_mode), skipped=False)
+                # Without a cluster every further VM would only wait for its own timeout.
+                if results[at]["failed"] and (params["fail_fast"] or _no_cluster(own, results[at])):
+                    waiting.clear()
+        except Exception as error:  # raised again in the task's own thread
+            crashes.append(error)
+            waiting.clear()
+        finally:
+            own.close()
+
+    # Daemon threads, unlike an executor's, do not hold up a task that is interrupted.
+    threads = [
+        threading.Thread(target=work, args=(client.for_thread(),), daemon=True)
+        for _options in wanted[: params["concurrency"]]
+    ]
+    try:
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+    finally:
+        waiting.clear()
+    if crashes:
+        raise crashes[0]
+    return results
+
+
+def _no_cluster(client: Client, result: dict) -> bool:
+    if result["error"]["code"] != "unavailable":
+        return False
+    try:
+        return not client.call(HEALTH, {})["healthy"]
+    except ApiError:
+        return True
+
+
+def _apply(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
+    try:
+        if options["state"] == "absent":
+            options = dict(options, clone_of=None)
+        elif selector and options["labels"] is None:
+            # The API replaces all labels, and a task that sets none must not remove any.
+            found = info(client, {"name": options["name"], "node": None, "labels": None})["vms"]
+            options = dict(options, labels={**(found[0]["spec"]["labels"] if found else {}), **selector})
+        return ensure_vm(client, options, check_mode)
+    except ApiError as error:
+        return error.result()
+
+
+def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:
+    """The task's result. Diffs and warnings move there from the VMs' results, for Ansible to show."""
+    diffs, warnings, counts = [], [], Counter()
+    for at, one in enumerate(results):
+        diff = one.pop("diff", None)
+        diffs += [diff] if diff and one["changed"] else []
+        name = one["name"]
+        warnings += [text if text.startswith(name) else f"{name}: {text}" for text in one.pop("warnings", ())]
+        outcome = next((word for word in ("failed", "skipped", "changed") if one[word]), "unchanged")
+        if outcome == "changed":
+            outcome = ("would be " if check_mode else "") + ("changed" if at < listed else "purged")
+        counts[outcome] += 1
+    return {
+        "changed": any(one["changed"] for one in results),
+        "vms": results[:listed],
+        "purged": results[listed:],
+        "diff": diffs,
+        "warnings": warnings,
+        "msg": ", ".join(f"{counted(number, 'VM')} {outcome}" for outcome, number in counts.items()) or "no VMs",
+    }

@@ -1,0 +1,145 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_cluster
+short_description: Manage the settings of a Blixard cluster
+version_added: "0.9.0"
+description:
+  - Sets the rules for placing VMs and keeping images, raises the platform of new VMs, and balances the load.
+    Settings that are not given stay as they are.
+  - To form a cluster from hosts, use the role C(blixard.core.cluster).
+options:
+  placement:
+    description: How full nodes may be, and which one gets a new VM. A change moves no VM.
+    type: dict
+    suboptions:
+      strategy:
+        description: Prefer the node with the most free memory, the least free memory, or the fewest VMs.
+        type: str
+        choices: [most_free, least_free, spread]
+      memory_overcommit:
+        description: Guests may have this multiple of a node's memory.
+        type: float
+      cpu_overcommit:
+        description: Virtual CPUs for each real one.
+        type: float
+      host_memory:
+        description: Memory of each node that guests never get, in MiB or with a unit, as V(2GiB).
+        type: str
+      free_disk:
+        description: Percent of each node's disk that stays free, at most 90.
+        type: float
+      enforce:
+        description: Refuse VMs that do not fit. With V(false) they only cause a warning.
+        type: bool
+  images:
+    description: How the cluster keeps copies of images.
+    type: dict
+    suboptions:
+      replicas:
+        description: Number of copies of each image.
+        type: int
+      predict:
+        description: Fetch images that a node will probably need.
+        type: bool
+      unused_days:
+        description: Remove a spare copy after this many days without use. V(0) means never.
+        type: int
+      versions:
+        description: Remove a spare copy when there are this many newer versions. V(0) means never.
+        type: int
+  raise_platform:
+    description: Give new VMs the newest machine type and CPU that all nodes support. Existing VMs keep theirs.
+    type: bool
+    default: false
+  balance:
+    description: Migrate VMs until the load is even. If that is already in progress, the task waits for it.
+    type: bool
+    default: false
+  wait:
+    description: Wait for the migrations of O(balance).
+    type: bool
+    default: true
+  wait_timeout:
+    description: Seconds to wait before the task fails.
+    type: float
+    default: 3600.0
+attributes:
+  check_mode:
+    support: full
+    details: The cluster validates image rules only in a real run. O(balance) is planned with the current rules.
+  diff_mode:
+    support: full
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_cluster_info
+  - module: blixard.core.blixard_node
+"""
+
+EXAMPLES = r"""
+- name: Spread VMs and remove unused copies of images
+  blixard.core.blixard_cluster:
+    placement:
+      strategy: spread
+      cpu_overcommit: 8
+    images:
+      unused_days: 30
+
+- name: Even out the load
+  blixard.core.blixard_cluster:
+    balance: true
+"""
+
+RETURN = r"""
+placement:
+  description: The placement rules, with the keys of O(blixard.core.blixard_cluster#module:placement).
+  type: dict
+  returned: success
+  sample: {strategy: most_free, memory_overcommit: 1.0, cpu_overcommit: 16.0, host_memory: 512, free_disk: 5.0, enforce: true}
+images:
+  description: The image rules, with the keys of O(blixard.core.blixard_cluster#module:images).
+  type: dict
+  returned: success
+  sample: {replicas: 1, predict: true, unused_days: 0, versions: 0}
+operation:
+  description:
+    - The operation of O(balance), as in RV(blixard.core.blixard_operation_info#module:operations). Null if
+      no VM moves.
+  type: dict
+  returned: success
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: rules for placement updated
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import CLUSTER
+from ansible_collections.blixard.core.plugins.module_utils._cluster import ensure
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **CLUSTER)
+    finish(module, ensure, module.check_mode)
+
+
+if __name__ == "__main__":
+    main()

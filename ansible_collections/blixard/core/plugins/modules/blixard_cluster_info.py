@@ -1,0 +1,135 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_cluster_info
+short_description: Show the status and settings of a Blixard cluster
+version_added: "0.9.0"
+description:
+  - Returns the leader, members, versions, totals and cluster-wide settings.
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: N/A
+    details: This module changes nothing.
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_cluster
+  - module: blixard.core.blixard_node_info
+"""
+
+EXAMPLES = r"""
+- name: Look at the cluster
+  blixard.core.blixard_cluster_info:
+  register: status
+
+- name: Check that all nodes run the same version
+  ansible.builtin.assert:
+    that: status.cluster.versions | length == 1
+"""
+
+RETURN = r"""
+cluster:
+  description: The status.
+  type: dict
+  returned: success
+  contains:
+    cluster_id:
+      description: ID of the cluster.
+      type: str
+    leader:
+      description: Name of the leader.
+      type: str
+    version:
+      description: Version of the node that answered.
+      type: str
+    versions:
+      description: The different versions that nodes run.
+      type: list
+      elements: str
+    level:
+      description: Feature level that all members support.
+      type: int
+    can_miss:
+      description: How many more voters can fail before the cluster loses its majority.
+      type: int
+    applied_index:
+      description: Position in the replicated log.
+      type: int
+    nodes:
+      description: The nodes, with their state and load.
+      type: list
+      elements: dict
+    members:
+      description: The members, with their role and state.
+      type: list
+      elements: dict
+    vms:
+      description: Number of VMs.
+      type: int
+    vms_running:
+      description: Number of running VMs.
+      type: int
+    images:
+      description: Number of images.
+      type: int
+    ca_sha256:
+      description: Fingerprint of the cluster's CA.
+      type: str
+placement:
+  description: The placement rules, with the keys of O(blixard.core.blixard_cluster#module:placement).
+  type: dict
+  returned: success
+  sample: {strategy: most_free, memory_overcommit: 1.0, cpu_overcommit: 16.0, host_memory: 512, free_disk: 5.0, enforce: true}
+images:
+  description: The image rules, with the keys of O(blixard.core.blixard_cluster#module:images).
+  type: dict
+  returned: success
+  sample: {replicas: 1, predict: true, unused_days: 0, versions: 0}
+platform:
+  description: Machine type and CPU of new VMs.
+  type: dict
+  returned: success
+  contains:
+    current:
+      description: What they get now. Null before the first VM.
+      type: dict
+    newest:
+      description: What raising the platform would give them. Null if there is nothing newer.
+      type: dict
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: 3 nodes, 12 VMs, leader node1
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import CLUSTER_INFO
+from ansible_collections.blixard.core.plugins.module_utils._cluster import info
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **CLUSTER_INFO)
+    finish(module, info)
+
+
+if __name__ == "__main__":
+    main()

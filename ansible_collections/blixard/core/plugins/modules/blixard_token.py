@@ -1,0 +1,139 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_token
+short_description: Manage an API token of a Blixard cluster
+version_added: "0.9.0"
+description:
+  - Creates, replaces or revokes a token. An expired token counts as absent.
+  - The secret is available only once, when the token is created. To keep it out of logs, that task must have
+    either C(no_log) set or O(dest).
+options:
+  name:
+    description: Who or what uses the token. Only one valid token can have this name.
+    type: str
+    required: true
+  state:
+    description: V(absent) revokes the token at once. It does not remove O(dest).
+    type: str
+    choices: [present, absent]
+    default: present
+  role:
+    description: What the token may do. Required for O(state=present).
+    type: str
+    choices: [admin, operator, viewer, auditor, metrics]
+  tenants:
+    description:
+      - Tenants that it may act for; an empty list means all. By default a new token gets the caller's, and an
+        existing one keeps its own.
+    type: list
+    elements: str
+  delegated:
+    description: Whether its role also covers the tokens and audit records of O(tenants).
+    type: bool
+  ttl:
+    description:
+      - How long a new token is valid, in seconds or with a unit, as V(12h) or V(30d). By default it does not
+        expire. It is not compared with an existing token.
+    type: str
+  regenerate:
+    description:
+      - A token cannot be changed, only revoked and replaced by one with a new secret.
+      - V(if_different) does that if O(role), O(tenants) or O(delegated) differ, or if O(dest) does not hold
+        its secret. V(never) fails in these cases. V(always) replaces it on every run.
+    type: str
+    choices: [never, if_different, always]
+    default: never
+  dest:
+    description:
+      - Write the secret to this file, with mode 0600, instead of returning it. The file is on the machine
+        where the call is made, see O(transport).
+    type: path
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: full
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_policy
+  - module: blixard.core.blixard_quota
+"""
+
+EXAMPLES = r"""
+- name: Create a token for a pipeline
+  blixard.core.blixard_token:
+    name: ci
+    role: operator
+    tenants: [acme]
+    ttl: 90d
+  register: ci
+  no_log: true
+
+- name: Keep a token for Prometheus in a file
+  blixard.core.blixard_token:
+    name: prometheus
+    role: metrics
+    dest: prometheus.token
+    regenerate: if_different
+
+- name: Revoke a token
+  blixard.core.blixard_token:
+    name: ci
+    state: absent
+"""
+
+RETURN = r"""
+secret:
+  description: What callers give as O(token). Null unless this task created the token, and with O(dest).
+  type: str
+  returned: success
+token:
+  description: The token without its secret. Null if it is absent.
+  type: dict
+  returned: success
+  sample:
+    id: 3fa9c1d2e4b5
+    name: ci
+    role: operator
+    tenants: [acme]
+    delegated: false
+    created_at_ms: 1790000000000
+    expires_at_ms: 1797776000000
+    revoked: false
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: token ci created
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import TOKEN
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._token import ensure
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **TOKEN)
+    finish(module, ensure, module.check_mode, module.no_log)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,30 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""An empty string, as a template often gives, means that the option is not set."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+_EMPTY_IS_A_VALUE = ("cdrom", "content", "description", "network_config", "reason", "user_data")
+_SELECTING = ("name", "version", "tenants")
+"""Without these a task would act on other things, or on more."""
+
+
+def without_empty(spec: Mapping, args: Mapping) -> dict:
+    """The arguments without empty strings, also in suboptions. `spec` is the `argument_spec`."""
+    result = {}
+    for name, value in args.items():
+        option = spec.get(name)
+        is_kept = option is None or option.get("required") or name in _EMPTY_IS_A_VALUE + _SELECTING
+        if value != "" or is_kept:
+            result[name] = _within(option["options"], value) if option and "options" in option else value
+    return result
+
+
+def _within(spec: Mapping, value: object) -> object:
+    if isinstance(value, (list, tuple)):
+        return [_within(spec, item) for item in value]
+    return without_empty(spec, value) if isinstance(value, Mapping) else value

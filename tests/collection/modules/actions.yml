@@ -1,0 +1,83 @@
+---
+- name: Use what the action plugins add
+  hosts: all
+  gather_facts: false
+  tasks:
+    - name: Give an unknown option
+      blixard.core.vm: {name: a, cpu: 2}
+      register: it
+      failed_when: "'Unsupported parameters for (blixard.core.vm) module: cpu.' not in it.msg"
+
+    - name: Create a set with secrets in suboptions
+      blixard.core.vms:
+        defaults:
+          image: tiny:1
+          state: started
+          memory: 96
+          description: first
+          user_data: {password: "{{ lookup('env', 'SECRET') }}"}
+        vms:
+          - {name: a, memory: ""}
+          - {name: b, user_data: "#!/bin/sh\n# {{ lookup('env', 'SECRET') }}"}
+      register: it
+      failed_when: it is failed or it.vms[0].vm.spec.memory_mib != 96
+
+    - name: Leave options empty
+      blixard.core.vm:
+        name: "{{ item.name }}"
+        transport: "{{ item.transport }}"
+        description: ""
+        state: ""
+        image: ""
+        vcpus: ""
+        memory: ""
+        node: ""
+        nics: ""
+        labels: ""
+        force: ""
+        wait_for: ""
+      loop: [{name: a, transport: controller}, {name: b, transport: target}]
+      register: it
+      failed_when: it.actions != ['update description']
+
+    - name: Leave the list of a set empty by mistake
+      blixard.core.vms: {vms: "{{ item }}", selector: {set: web}, purge: true}
+      loop: ["", null]
+      register: it
+      failed_when: it is not failed
+
+    - name: Look for an image on the target
+      blixard.core.image: {name: sent, path: /no/such.raw, transport: target}
+      register: it
+      failed_when: it.msg is not search('on ' ~ machine ~ '.*use controller_path')
+
+    - name: Upload from the controller, once
+      blixard.core.image: {name: sent, controller_path: one.raw, transport: "{{ item }}"}
+      loop: [target, target, controller]
+      loop_control: {index_var: at}
+      register: it
+      failed_when: it is failed or it.changed != (at == 0)
+
+    - name: Upload in the background
+      blixard.core.image: {name: sent, version: 2, controller_path: two.raw}
+      async: 300
+      poll: 1
+
+    - name: Copy a file from a vault
+      blixard.core.vm_copy: {name: a, src: vaulted, dest: /etc/key}
+
+    - name: Find it decrypted
+      blixard.core.vm_copy: {name: a, content: "{{ lookup('env', 'SECRET') }}", dest: /etc/key}
+      register: it
+      failed_when: it is failed or it is changed
+
+    - name: Forget no_log
+      blixard.core.token: {name: logged, role: viewer}
+      register: it
+      failed_when: "'set no_log' not in it.msg"
+
+    - name: Create a token
+      blixard.core.token: {name: logged, role: viewer}
+      no_log: true
+      register: it
+      failed_when: it.secret | length != 60

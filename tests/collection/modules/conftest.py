@@ -1,0 +1,102 @@
+"""One real daemon with the fake hypervisor, and the modules' code called in this process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from typing import Any
+
+import pytest
+
+from ansible_collections.blixard.core.plugins.module_utils import (
+    _argspec,
+    _cluster,
+    _copy,
+    _exec,
+    _image,
+    _migrate,
+    _operation,
+    _policy,
+    _quota,
+    _token,
+    _vm,
+    _vms,
+    _volume,
+)
+from ansible_collections.blixard.core.plugins.module_utils._client import client_for
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.tests.unit.values import options
+from tests.support.daemon import DaemonProcess, scratch_directory
+
+Task = Callable[..., dict[str, Any]]
+SMALL = {"image": "tiny:1", "memory": 64}
+
+_MODULES: dict[str, Task] = {
+    "cluster": _cluster.ensure,
+    "image": _image.ensure,
+    "operation_wait": _operation.wait,
+    "policy": _policy.ensure,
+    "quota": _quota.ensure,
+    "token": partial(_token.ensure, no_log=True),
+    "vm": _vm.ensure,
+    "vm_copy": _copy.ensure,
+    "vm_exec": _exec.ensure,
+    "vm_info": lambda client, params, _check: _vm.info(client, params),
+    "vm_migrate": _migrate.ensure,
+    "vms": _vms.ensure,
+    "volume": _volume.ensure,
+}
+# A guest refuses to release a disk as many times as the file named by its UUID says.
+_RELUCTANT_GUESTS = """
+import functools, pathlib
+from blixard.vm.fake import domains
+def keeps(uuid):
+    file = pathlib.Path({root!r}, uuid)
+    left = int(file.read_text()) if file.exists() else 0
+    file.write_text(str(left - 1))
+    return left > 0
+domains.Faults = functools.partial(domains.Faults, keeps_disks=keeps)
+"""
+
+
+def result_of(
+    module: str, *, check: bool = False, fails: bool = False, **given: Any
+) -> dict[str, Any]:
+    """The result of a task, which must fail if and only if `fails`."""
+    params = options(getattr(_argspec, module.upper()), **given)
+    with closing(client_for(params)) as client:
+        try:
+            result = _MODULES[module](client, params, check)
+        except ApiError as error:
+            result = error.result()
+    assert result.get("failed", False) == fails, result["msg"]
+    return result
+
+
+@pytest.fixture(scope="session")
+def daemon() -> Iterator[DaemonProcess]:
+    with scratch_directory() as root:
+        process = DaemonProcess(root, prelude=_RELUCTANT_GUESTS.format(root=str(root)))
+        with closing(process):
+            process.start()
+            disk = root / "tiny.raw"
+            disk.write_bytes(bytes(2**20))
+            result_of(
+                "image", name="tiny", tenant="shared", path=str(disk), endpoint=process.endpoint
+            )
+            yield process
+
+
+@pytest.fixture
+def task(daemon: DaemonProcess) -> Iterator[Task]:
+    """`result_of` for the daemon. The test's VMs are deleted afterwards."""
+    run = partial(result_of, endpoint=daemon.endpoint)
+    yield run
+    for name in names(run):
+        run("vm", name=name, state="absent", force=True)
+
+
+def names(task: Task) -> list[str]:
+    """The names of all VMs."""
+    return [vm["spec"]["name"] for vm in task("vm_info")["vms"]]

@@ -1,0 +1,73 @@
+"""blixard_token, blixard_policy and blixard_quota."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.collection.modules.conftest import SMALL, Task
+from tests.support.daemon import DaemonProcess
+
+
+@pytest.fixture
+def remote(task: Task, daemon: DaemonProcess) -> Task:
+    return partial(task, endpoint=daemon.https_endpoint, ca_file=daemon.ca_file)
+
+
+def test_a_token_works_until_it_is_replaced_or_revoked(task: Task, remote: Task) -> None:
+    token = partial(task, "token", name="ci")
+    first = token(role="viewer", tenants=["acme"], ttl="2h")
+    assert first["token"]["expires_at_ms"] - first["token"]["created_at_ms"] == 7_200_000
+    assert "it has role viewer" in token(fails=True, role="operator")["msg"]
+    token(fails=True, role="viewer", tenants=["NOT VALID"], regenerate="always")
+    assert token(check=True, state="absent")["changed"]
+    remote("vm_info", token=first["secret"])
+    second = token(role="operator", regenerate="if_different")
+    assert second["token"]["tenants"] == ["acme"]
+    remote("vm_info", fails=True, token=first["secret"])
+    remote("vm_info", token=second["secret"])
+    assert [token(state="absent")["changed"] for _ in range(2)] == [True, False]
+    remote("vm_info", fails=True, token=second["secret"])
+
+
+def test_a_secret_in_a_file(task: Task, remote: Task, tmp_path: Path) -> None:
+    file = tmp_path / "new" / "token"
+    given = {"name": "filed", "role": "admin", "dest": str(file)}
+    assert "cannot write" in task("token", fails=True, **given)["msg"]
+    file.parent.mkdir()
+    assert task("token", **given)["secret"] is None
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert not remote("token", token=file.read_text(), **given)["changed"]
+    own = remote("token", fails=True, token=file.read_text(), regenerate="always", **given)
+    assert "cannot replace itself" in own["msg"]
+    file.unlink()
+    assert task("token", regenerate="if_different", **given)["changed"] and file.exists()
+
+
+def test_a_policy_applies_until_it_is_removed(task: Task, remote: Task) -> None:
+    secret = task("token", name="ruled", role="operator")["secret"]
+    task("vm", name="a", state="started", **SMALL)
+    guest = partial(remote, name="a", token=secret)
+    policy = partial(task, "policy", name="no-exec")
+    assert policy(check=True, fails=True, text="forbid (")["msg"].startswith("text: ")
+    policy(text='forbid (principal, action == Action::"VmService/ExecInVm", resource);')
+    assert policy(check=True, state="absent")["changed"]
+    assert guest("vm_exec", fails=True, argv=["true"])["error"]["code"] == "permission_denied"
+    assert guest("vm_copy", content="allowed", dest="/etc/motd")["changed"]
+    assert [policy(state="absent")["changed"] for _ in range(2)] == [True, False]
+    guest("vm_exec", argv=["true"])
+
+
+def test_an_own_quota_is_told_from_the_default_one(task: Task) -> None:
+    quota = partial(task, "quota", tenant="team")
+    quota(tenant="*", vms=5)
+    assert not quota(check=True, state="absent")["changed"]
+    assert not quota()["changed"]
+    assert quota(vms=5)["changed"]
+    quota(tenant="*", state="absent")
+    assert quota(memory=32)["quota"]["limits"]["vms"] == 5
+    assert task("vm", fails=True, name="a", tenant="team", **SMALL)["msg"].startswith("memory: ")
+    assert [quota(state="absent")["changed"] for _ in range(2)] == [True, False]
+    task("vm", name="a", tenant="team", **SMALL)

@@ -1,0 +1,37 @@
+"""What the action plugins add, in one run of ansible-playbook."""
+
+from __future__ import annotations
+
+import os
+import socket
+from pathlib import Path
+
+import pytest
+from ansible.parsing.vault import VaultLib, VaultSecret
+
+from tests.collection.conftest import Play
+from tests.support.daemon import DaemonProcess
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("task")
+def test_options_files_and_secrets(daemon: DaemonProcess, play: Play, tmp_path: Path) -> None:
+    for name in ("one.raw", "two.raw"):
+        (tmp_path / name).write_bytes(os.urandom(2**20))
+    (tmp_path / "password").write_text("open")
+    (tmp_path / "vaulted").write_bytes(VaultLib().encrypt("hush-hush", VaultSecret(b"open")))
+    done = play(
+        Path(__file__).with_name("actions.yml"),
+        *("-vvv", "--diff", "--vault-password-file=password"),
+        f"--extra-vars=machine={socket.gethostname()}",
+        BLIXARD_ENDPOINT=daemon.endpoint,
+        ANSIBLE_STDOUT_CALLBACK="default",
+        ANSIBLE_INJECT_INVOCATION="1",
+        ANSIBLE_ASYNC_DIR=str(tmp_path),
+        SECRET="hush-hush",
+    )
+    said = done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout[-4000:] + done.stderr
+    assert "hush-hush" not in said and "blx_" not in said.replace(f"{os.sep}blx_", "")
+    assert "+++ after: vm a" in said
+    assert said.count(f"PUT {tmp_path}/one.raw") == 1, "content that the cluster has is not sent"

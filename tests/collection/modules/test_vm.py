@@ -1,0 +1,67 @@
+"""What users expect of blixard_vm, and often miss in other collections."""
+
+from __future__ import annotations
+
+from tests.collection.modules.conftest import SMALL, Task, names
+from tests.support.daemon import DaemonProcess
+
+
+def test_one_task_creates_updates_and_then_changes_nothing(task: Task) -> None:
+    results = [task("vm", name="a", vcpus=count, **SMALL) for count in (1, 1, 2, 2)]
+    assert [one["changed"] for one in results] == [True, False, True, False]
+    assert [one["vm"]["spec"]["vcpus"] for one in results] == [1, 1, 2, 2]
+    assert len({one["vm"]["uuid"] for one in results}) == len(names(task)) == 1
+
+
+def test_what_cannot_change_fails_and_names_the_option(task: Task) -> None:
+    task("vm", name="a", disk=8, **SMALL)
+    result = task("vm", fails=True, name="a", disk=4)
+    assert result["msg"].startswith("disk: ")
+    assert result["error"]["field"] == "spec.disk_mib"
+    assert "_mib" not in task("vm", fails=True, name="a", memory=256, max_memory=128)["msg"]
+
+
+def test_the_clusters_defaults_are_no_change_in_check_mode(task: Task) -> None:
+    given = {"name": "a", "image": "tiny", "nics": [{"network": "nat"}], "user_data": "#!/bin/sh"}
+    assert task("vm", **given)["vm"]["spec"]["nics"][0]["mac"]
+    assert not task("vm", check=True, **given)["changed"]
+
+
+def test_cloud_init_can_be_added_to_an_existing_vm(task: Task) -> None:
+    assert not task("vm", name="a", **SMALL)["vm"]["user_data_sha256"]
+    assert task("vm", name="a", user_data="#cloud-config\n{}")["vm"]["user_data_sha256"]
+
+
+def test_a_task_returns_when_address_and_state_are_there(task: Task) -> None:
+    started = task("vm", name="a", state="started", wait_for=["address"], **SMALL)
+    assert started["vm"]["status"]["addresses"]
+    assert task("vm", name="a", state="stopped")["vm"]["status"]["state"] == "stopped"
+    task("vm", name="a", state="absent")
+    assert names(task) == []
+
+
+def test_check_mode_returns_the_planned_vm(task: Task) -> None:
+    given = {"name": "a", "tenant": "acme", "user_data": "#!/bin/sh\n# hush"}
+    planned = task("vm", check=True, **given, **SMALL)["vm"]
+    outline = task("vm", check=True, **given, image="later:1")["vm"]
+    made = task("vm", **given, **SMALL)["vm"]
+    for key in ("spec", "node", "tenant", "image_sha256"):
+        assert planned[key] == made[key]
+    assert planned["uuid"] == "" and "hush" not in str([planned, outline])
+    assert outline.keys() == made.keys()
+    assert all(outline[part].keys() == made[part].keys() for part in ("spec", "status"))
+
+
+def test_a_detached_volume_can_be_deleted_at_once(task: Task, daemon: DaemonProcess) -> None:
+    vm = task("vm", name="a", state="started", disks=[{"volume": "slow", "size": 8}], **SMALL)["vm"]
+    (daemon.root / vm["uuid"]).write_text("1")
+    assert "warnings" not in task("vm", name="a", disks=[])
+    assert task("volume", name="slow", state="absent")["changed"]
+
+
+def test_a_volume_that_the_guest_keeps_is_a_warning(task: Task, daemon: DaemonProcess) -> None:
+    vm = task("vm", name="a", state="started", disks=[{"volume": "kept", "size": 8}], **SMALL)["vm"]
+    (daemon.root / vm["uuid"]).write_text("1000")
+    assert "may still hold" in task("vm", name="a", disks=[], wait_timeout=0.1)["warnings"][0]
+    strict = task("vm", fails=True, name="a", wait_for=["detached"], wait_timeout=0.1)
+    assert strict["error"]["code"] == "deadline_exceeded"
