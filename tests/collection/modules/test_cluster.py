@@ -52,7 +52,7 @@ def balance(task: Task, disk: Path) -> None:
     task("vms", vms=vms, defaults={**SMALL, "memory": 1024, "state": "started", "node": "n1"})
     task("vms", vms=vms, defaults={"node": "*"})
     balanced = [task("cluster", balance=True, check=check) for check in checks]
-    assert [one["changed"] for one in balanced] == [True, True, False]
+    assert [one["changed"] for one in balanced] == [True, True, False], str(balanced)
     name = task("vm_info", node="a1")["vms"][0]["spec"]["name"]
     move = task("vm_migrate", name=name, node="n1", wait=False)["operation"]
     assert task("operation_wait", id=move["id"])["operation"]["state"] == "completed"

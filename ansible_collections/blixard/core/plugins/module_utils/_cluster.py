@@ -12,7 +12,7 @@ from ansible_collections.blixard.core.plugins.module_utils._change import change
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
 from ansible_collections.blixard.core.plugins.module_utils._nodes import MEMBERS, spare_voters
-from ansible_collections.blixard.core.plugins.module_utils._operation import completed, several
+from ansible_collections.blixard.core.plugins.module_utils._operation import completed
 from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
 
 
@@ -108,18 +108,16 @@ def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
 
 
 def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> None:
-    operation = several(client)
-    if operation and operation["kind"] == "balance_cluster":  # an interrupted run has begun it
+    reply = client.call("ClusterService/BalanceCluster", {"dry_run": check_mode})
+    operation = reply["operation"]
+    result["warnings"] += reply["warnings"]
+    if reply["changed"]:
+        moves = [f"{step['name']} moves to {step['target']}: {step['reason']}\n" for step in operation["steps"]]
+        done = "would move" if check_mode else "moved" if params["wait"] else "will move"
+        message = f"{counted(len(moves), 'VM')} {done}"
+        _add(result, {"changed": True, "diff": {"prepared": "".join(moves)}, "msg": message})
+    elif operation:
         _say(result, f"operation {operation['id']} was already balancing the cluster")
-    else:
-        reply = client.call("ClusterService/BalanceCluster", {"dry_run": check_mode})
-        operation = reply["operation"]
-        result["warnings"] += reply["warnings"]
-        if operation:
-            moves = [f"{step['name']} moves to {step['target']}\n" for step in operation["steps"]]
-            done = "would move" if check_mode else "moved" if params["wait"] else "will move"
-            message = f"{counted(len(moves), 'VM')} {done}"
-            _add(result, {"changed": True, "diff": {"prepared": "".join(moves)}, "msg": message})
     if operation and params["wait"] and not check_mode:
         operation = completed(client, operation, params["wait_timeout"])
     result["operation"] = operation
