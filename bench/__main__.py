@@ -22,6 +22,7 @@ from bench.report import CannotMeasure, Progress, Report
 
 BENCHMARKS: Mapping[str, str] = {
     "ansible": "bench.ansible_loop",
+    "ansible_200": "bench.ansible_200",
     "api": "bench.api",
     "daemon": "bench.daemon",
     "delta": "bench.delta",

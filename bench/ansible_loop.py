@@ -8,23 +8,19 @@ are apart, from /proc. All take turns.
 
 from __future__ import annotations
 
-import os
 import statistics
-import subprocess
-import sys
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from importlib.metadata import version
 from itertools import chain
 from pathlib import Path
 
-import yaml
-
+from bench.ansible_play import play
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError
-from tests.support.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
+from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 
 ITEM_MS_MAX = 20.0
 DAEMON_MS_MAX = 20.0
@@ -91,37 +87,9 @@ def _measure(root: Path, runs: int, items: int, progress: Progress) -> Mapping[s
                 "ping": {PING: {}, "loop": loop},
             }.items():
                 before = usage(daemon.pid).cpu_seconds
-                spent[name].append(_play(daemon, root, task))
+                spent[name].append(play(root, task, BLIXARD_ENDPOINT=daemon.endpoint))
                 spent[f"{name}_daemon"].append(usage(daemon.pid).cpu_seconds - before)
                 progress(f"run {number}, {name}: {spent[name][-1]:.2f} s")
         return spent
     finally:
         daemon.close()
-
-
-def _play(daemon: DaemonProcess, root: Path, task: Mapping[str, object] | None) -> float:
-    """Run a play of one task, or of none; its processor seconds, its children's among them."""
-    head = {"name": "Measure", "hosts": "all", "gather_facts": False}
-    tasks = [] if task is None else [{"name": "Loop", **task}]
-    book, log = root / "play.yml", root / "play.log"
-    book.write_text(yaml.safe_dump([{**head, "tasks": tasks}]))
-    program = Path(sys.executable).parent / "ansible-playbook"
-    if not program.exists():
-        raise CannotMeasure(f"there is no {program}: install ansible-core")
-    environment = {
-        "PATH": os.environ["PATH"],
-        "HOME": str(root),
-        "LC_ALL": "C.UTF-8",
-        "ANSIBLE_CONFIG": str(ROOT / "ansible.cfg"),
-        "ANSIBLE_HOME": str(root / "ansible"),
-        "BLIXARD_ENDPOINT": daemon.endpoint,
-    }
-    with log.open("wb") as output:
-        process = subprocess.Popen(
-            [program, book], cwd=root, env=environment, stdout=output, stderr=output
-        )
-        _, status, resources = os.wait4(process.pid, 0)
-    process.returncode = os.waitstatus_to_exitcode(status)
-    if process.returncode != 0:
-        raise CannotMeasure(f"ansible-playbook ended with {process.returncode}: {log.read_text()}")
-    return resources.ru_utime + resources.ru_stime

@@ -76,7 +76,7 @@ class PlainLibvirt:
         subprocess.run(command, check=True, stdin=subprocess.DEVNULL)
         assert domain.seed is not None
         shutil.copyfile(self._seed, domain.seed.path)
-        xml = domain_xml(domain, Accelerator.TCG, Cache.NONE, OWNER)
+        xml = self.xml(name)
         virtual = self._connect.defineXMLFlags(xml, self._libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
         virtual.create()
         assert virtual.state()[0] == self._libvirt.VIR_DOMAIN_RUNNING
@@ -87,6 +87,15 @@ class PlainLibvirt:
         virtual.destroy()
         virtual.undefine()
         shutil.rmtree(self._root / name)
+
+    def xml(self, name: str) -> str:
+        """The definition of a domain."""
+        return domain_xml(self._domain(name), Accelerator.TCG, Cache.NONE, OWNER)
+
+    def names(self) -> set[str]:
+        """The domains with the prefix."""
+        names = (virtual.name() for virtual in self._connect.listAllDomains())
+        return {name for name in names if name.startswith(self._prefix)}
 
     def console_log(self, name: str) -> Path:
         """What the guest says."""

@@ -89,9 +89,10 @@ def test_every_benchmark_is_listed_with_what_it_measures() -> None:
 # One measures a process, one the disk, one the hypervisor. The others take minutes together.
 IN_EVERY_RUN = {"daemon", "raft_log", "vm_lifecycle"}
 # Their targets are bytes, which hardly differ from run to run; or a run takes minutes.
-ONCE = {"delta", "fanout", "memory"}
+ONCE = {"ansible_200", "delta", "fanout", "memory"}
 WITH_ETCD = [pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcd is not installed")]
 NEEDS = {
+    "ansible_200": [pytest.mark.libvirt],
     "delta": [
         pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
         for program in ("casync", "zsync", "rsync", "debootstrap")

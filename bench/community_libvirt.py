@@ -1,0 +1,40 @@
+"""The collection community.libvirt, taken from the `ansible` wheel and kept in .cache."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import tempfile
+import zipfile
+from pathlib import Path
+
+from bench.report import CannotMeasure
+from tests.support.daemon import ROOT
+
+BUNDLE = "12.3.0"  # the newest for Python 3.11
+_INSIDE = "ansible_collections/community/libvirt/"
+
+
+def fetch() -> tuple[Path, str]:
+    """A collections path that has it, and its version. :raises CannotMeasure: if pip fails."""
+    path = ROOT / ".cache" / f"community-libvirt-from-{BUNDLE}"
+    if not path.exists():
+        path.parent.mkdir(exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=path.parent) as scratch:
+            _unpacked(Path(scratch)).rename(path)
+    manifest = json.loads((path / _INSIDE / "MANIFEST.json").read_text())
+    return path, manifest["collection_info"]["version"]
+
+
+def _unpacked(scratch: Path) -> Path:
+    command = [sys.executable, "-m", "pip", "download", "--no-deps", "--only-binary=:all:"]
+    command += ["--dest", str(scratch), f"ansible=={BUNDLE}"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise CannotMeasure(f"pip cannot download ansible {BUNDLE}: {done.stderr}")
+    with zipfile.ZipFile(next(scratch.glob("*.whl"))) as wheel:
+        for name in wheel.namelist():
+            if name.startswith(_INSIDE):
+                wheel.extract(name, scratch / "unpacked")
+    return scratch / "unpacked"
