@@ -15,7 +15,7 @@ from ansible_collections.blixard.core.plugins.module_utils import (
     _copy,
     _exec,
     _image,
-    _migrate,
+    _node,
     _operation,
     _policy,
     _quota,
@@ -35,6 +35,7 @@ SMALL = {"image": "tiny:1", "memory": 64}
 _MODULES: dict[str, Task] = {
     "cluster": _cluster.ensure,
     "image": _image.ensure,
+    "node": _node.ensure,
     "operation_wait": _operation.wait,
     "policy": _policy.ensure,
     "quota": _quota.ensure,
@@ -43,7 +44,6 @@ _MODULES: dict[str, Task] = {
     "vm_copy": _copy.ensure,
     "vm_exec": _exec.ensure,
     "vm_info": lambda client, params, _check: _vm.info(client, params),
-    "vm_migrate": _migrate.ensure,
     "vms": _vms.ensure,
     "volume": _volume.ensure,
 }

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from ansible_collections.blixard.core.plugins.module_utils._cluster import RULES
 from ansible_collections.blixard.core.plugins.module_utils._operation import GET
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
-from ansible_collections.blixard.core.tests.unit.values import operation
+from ansible_collections.blixard.core.tests.unit.values import operation, plan
 from tests.collection.modules.conftest import SMALL, Task, result_of
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory
@@ -33,8 +34,21 @@ def test_an_operation_that_does_not_complete_fails_the_task(api: ApiServer, stat
     assert result["msg"].endswith(f"{state}: disk full") and result["operation"] == ended
 
 
+@pytest.mark.parametrize("why", ["", "no room"])
+def test_balancing_succeeds_only_if_every_vm_moves(api: ApiServer, why: str) -> None:
+    """Scripted, because the fake hypervisor cannot move a running guest to another process."""
+    for rules in RULES.values():
+        api.script(rules.read, reply({"rules": dict.fromkeys(rules.fields.values(), 1)}))
+    begun = {"changed": True, "warnings": [], "operation": plan("preparing")}
+    api.script("ClusterService/BalanceCluster", reply(begun))
+    api.script(GET, reply({"operation": plan(failed=why, message=why)}))
+    result = result_of("cluster", fails=bool(why), balance=True, endpoint=api.endpoint)
+    assert result["msg"].endswith(why or "2 VMs moved")
+    assert result["operation"]["state"] == "completed"
+
+
 @pytest.mark.slow
-async def test_two_nodes_get_a_platform_and_an_even_load() -> None:
+async def test_two_nodes_get_a_platform_a_plan_and_a_drain() -> None:
     with scratch_directory() as root:
         async with Cluster(root, size=1, agents=1) as cluster:
             task = partial(result_of, endpoint=cluster.endpoint("n1"))
@@ -48,12 +62,12 @@ def balance(task: Task, disk: Path) -> None:
     raised = [task("cluster", raise_platform=True, check=check) for check in checks]
     assert [one["changed"] for one in raised] == [True, True, False]
     assert raised[0]["diff"] == raised[1]["diff"]
-    vms = [{"name": name} for name in "abcd"]
+    assert not task("cluster", balance=True)["changed"]
+    vms = [{"name": name} for name in "ab"]
     task("vms", vms=vms, defaults={**SMALL, "memory": 1024, "state": "started", "node": "n1"})
     task("vms", vms=vms, defaults={"node": "*"})
-    balanced = [task("cluster", balance=True, check=check) for check in checks]
-    assert [one["changed"] for one in balanced] == [True, True, False], str(balanced)
-    name = task("vm_info", node="a1")["vms"][0]["spec"]["name"]
-    move = task("vm_migrate", name=name, node="n1", wait=False)["operation"]
-    assert task("operation_wait", id=move["id"])["operation"]["state"] == "completed"
-    assert task("vm_info", name=name)["vms"][0]["node"] == "n1"
+    assert task("cluster", balance=True, check=True)["msg"] == "1 VM would move"
+    task("node", name="a1", state="cordoned")
+    drain = task("node", name="n1", state="drained", unmovable="shut_down", wait=False)["operation"]
+    assert task("operation_wait", id=drain["id"])["operation"]["state"] == "completed"
+    assert {vm["status"]["state"] for vm in task("vm_info")["vms"]} == {"stopped"}

@@ -56,6 +56,9 @@ def completed(client, operation, seconds):
             ended = "failed" if operation["state"] == "failed" else "was cancelled"
             words = ["operation {0} {1}".format(operation["id"], ended), operation["message"]]
             raise ApiError("failed_precondition", ": ".join(filter(None, words)))
+        if any(step["state"] == "failed" for step in operation["steps"]):  # a balancing completes even so
+            message = "operation {id} could not move every VM: {message}".format(**operation)
+            raise ApiError("failed_precondition", message)
     except ApiError as error:
         raise error.after({"operation": operation})
     return operation

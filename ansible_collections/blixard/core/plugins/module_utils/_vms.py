@@ -148,6 +148,8 @@ def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:
     diffs, warnings, counts = [], [], Counter()
     for at, one in enumerate(results):
         diff = one.pop("diff", None)
+        if diff and "prepared" in diff:
+            diff["prepared"] += "\n"  # or the next VM's diff would begin on the same line
         diffs += [diff] if diff and one["changed"] else []
         name = one["name"]
         warnings += [text if text.startswith(name) else f"{name}: {text}" for text in one.pop("warnings", ())]

@@ -63,7 +63,7 @@ options:
     type: bool
     default: false
   wait:
-    description: Wait for the migrations of O(balance).
+    description: Wait for the migrations of O(balance), and fail if one of them fails.
     type: bool
     default: true
   wait_timeout:

@@ -12,7 +12,7 @@ short_description: Wait for an operation of a Blixard cluster to complete
 version_added: "0.9.0"
 description:
   - Waits for a migration, drain or other operation that a task started with C(wait=false).
-  - The task fails if the operation fails, is cancelled, or takes too long. After a timeout the operation
+  - The task fails if the operation or one of its steps fails, if it is cancelled, or if it takes too long. After a timeout the operation
     continues.
 options:
   id:
