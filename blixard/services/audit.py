@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
 from itertools import islice
 from typing import TypeVar
 
@@ -56,11 +57,12 @@ class AuditService:
         """
         audit, tenants = ctx.core.audit, ctx.call.principal.tenants
         await in_thread(lambda: _reading(audit.flush_all))
+        seen = partial(_seen, audit, tenants, request.from_index)
         vm = None
         if request.vm:
-            known = await in_thread(lambda: _reading(lambda: renames(_seen(audit, tenants))))
+            known = await in_thread(lambda: _reading(lambda: renames(seen())))
             vm = OneVm(request.vm, known)
-        events = _seen(audit, tenants)
+        events = seen()
         while batch := await in_thread(lambda: _reading(lambda: _batch(events))):
             for event in batch:
                 if vm is not None and not vm.has(event):
@@ -74,9 +76,10 @@ class AuditService:
         return r.VerifyAuditReply(whole=not any(chain.problem for chain in chains), chains=chains)
 
 
-def _seen(audit: Trail, tenants: tuple[str, ...]) -> Iterator[AuditEvent]:
+def _seen(audit: Trail, tenants: tuple[str, ...], from_index: int) -> Iterator[AuditEvent]:
     """The records as the caller sees them. Blocking."""
-    return (one for event in audit.read() if (one := shown(event, tenants)) is not None)
+    events = audit.changes_from(from_index) if from_index else audit.read()
+    return (one for event in events if (one := shown(event, tenants)) is not None)
 
 
 def _batch(events: Iterator[AuditEvent]) -> list[AuditEvent]:

@@ -201,6 +201,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         **_IMAGE_OWNER,
         "method": _one_of(audit_search.METHODS_KNOWN),
         "result": _one_of(audit_search.RESULTS),
+        "from_index": _SIZE,
     },
     r.WaitVmRequest: {
         **_VM,

@@ -115,14 +115,16 @@ class Router:
     async def _everywhere(self, call: Call) -> AsyncGenerator[Value, None]:
         """The audit log, with what each other node denied."""
         call, state = self._pipeline.admit(call).call, self._core.state
+        assert isinstance(call.request, r.ListAuditEventsRequest)
         nodes = [node for node in sorted(state.nodes) if node != self._core.node]
+        if call.request.from_index:
+            nodes = []  # only changes are wanted, and this node has them
         silent = {node for node in nodes if why_unknown(state, node)}
         others = {
             node: self._peers.stream(number, call)
             for node in nodes
             if node not in silent and (number := self._number(node))
         }
-        assert isinstance(call.request, r.ListAuditEventsRequest)
         own = self._pipeline.stream(call)
         items = gathered(call.request, own, others, silent, self._core.now_ms())
         async with aclosing(items):

@@ -19,7 +19,7 @@ SINCE |= {"new_tenant", "delegated", "platform", "home"}
 OLDER = {
     r.JoinClusterRequest: {"shows"},
     r.RenewCertificateRequest: set[str](),
-    r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result"},
+    r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},
 }
 """What these have since. The first two have had a certificate_request always."""
 

@@ -174,6 +174,13 @@ async def test_one_node_tells_what_every_node_denied(both: Pair) -> None:
     assert len(again) == len(found) == 2
 
 
+async def test_changes_from_an_index_need_no_other_node(both: Pair) -> None:
+    changes = [one for one in await asked(both, 1) if one.index]
+    await both.propose("n1", c.NoteSilence(node="n2", silent=True))
+    assert len(changes) > 2
+    assert await asked(both, 1, from_index=changes[-2].index) == changes[-2:]
+
+
 async def test_a_node_that_does_not_answer_is_named(both: Pair) -> None:
     await both.propose("n1", c.NoteSilence(node="n2", silent=True))
     *_, last = await asked(both, 1, vm="web1")

@@ -66,11 +66,12 @@ class ClusterCalls(Calls):
         tenant: str = "",
         method: str = "",
         result: str = "",
+        from_index: int = 0,
     ) -> AsyncGenerator[AuditEvent, None]:
         """The audit records of the cluster that pass every filter, by time.
 
         Times are Unix times. A record whose method is ``unread`` names a node that did not answer:
-        what that denied is missing.
+        what that denied is missing. With `from_index`: only changes, from that log entry on.
         """
         request = r.ListAuditEventsRequest(
             since_ms=since_ms,
@@ -80,6 +81,7 @@ class ClusterCalls(Calls):
             tenant=tenant,
             method=method,
             result=result,
+            from_index=from_index,
         )
         async with aclosing(self._items(request, r.ListAuditEventsReply)) as items:
             async for item in items:

@@ -12,6 +12,9 @@ class ListAuditEventsRequest(Value, frozen=True):
     `since_ms` and `until_ms` are Unix time in milliseconds. `vm` is a name that a VM has or had.
     `principal` is ``token:ci (operator)``, ``token:ci`` or ``ci``; `method` is ``Service/Method``
     or ``Method``; `result` is ``ok``, ``refused`` or the code of a refusal.
+
+    With `from_index` only changes are listed, from that entry of the log on and in its order.
+    Older records are not read, so this is the way to ask again and again for what is new.
     """
 
     since_ms: int = 0
@@ -21,6 +24,7 @@ class ListAuditEventsRequest(Value, frozen=True):
     tenant: str = ""
     method: str = ""
     result: str = ""
+    from_index: int = 0
 
 
 class ListAuditEventsReply(Value, frozen=True):

@@ -7,6 +7,7 @@ more lines than the head says, never fewer. Fewer means that somebody cut the ch
 from __future__ import annotations
 
 import os
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -143,6 +144,36 @@ def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[
                 raise Broken(f"{path.name}, line {number}: {error}") from error
 
 
+def read_from(directory: Path, name: str, index: int) -> Iterator[AuditEvent]:
+    """The records of log entry `index` and later ones. The first is found by bisection.
+
+    :raises Broken: for a record that it meets; those before the first are not verified.
+    """
+    paths = paths_of(directory, name)
+    later = bisect_left(paths, True, key=lambda path: _reached(path, 0, index))
+    link = None
+    for path in paths[max(later - 1, 0) :]:
+        offset = 0 if link else _offset_of(path, index)
+        for line in _lines(path, offset):
+            if link is None:
+                first = decode(line)
+                link = Link(first.sequence - 1, first.previous)
+            # An earlier one may have been appended after the search.
+            if (event := link.follow(line)).index >= index:
+                yield event
+
+
+def _offset_of(path: Path, index: int) -> int:
+    offsets = range(path.stat().st_size)
+    return bisect_left(offsets, True, key=lambda offset: _reached(path, offset, index))
+
+
+def _reached(path: Path, offset: int, index: int) -> bool:
+    """Whether the file has no record from before log entry `index` at or after `offset`."""
+    line = next(_lines(path, offset), None)
+    return line is None or decode(line).index >= index
+
+
 def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditChain:
     """Read a whole chain and say where it is first broken. :raises OSError:"""
     start = Start() if archives else read_start(directory, name)
@@ -203,8 +234,13 @@ def _head_path(directory: Path, name: str) -> Path:
     return directory / f"{name}.head"
 
 
-def _lines(path: Path) -> Iterator[bytes]:
+def _lines(path: Path, offset: int = 0) -> Iterator[bytes]:
+    """The whole lines that begin at or after `offset`."""
     with path.open("rb") as file:
+        if offset:
+            file.seek(offset - 1)
+            if not file.readline().endswith(b"\n"):
+                return  # it is being written: what follows would be the rest of it
         for line in file:
             if line.endswith(b"\n"):  # else a write was cut: open() removes it
                 yield line[:-1]

@@ -140,6 +140,10 @@ class Trail:
         chains = [files.read(self.directory, name) for name in NAMES]
         return merge(*chains, key=lambda event: event.at_ms)
 
+    def changes_from(self, index: int) -> Iterator[AuditEvent]:
+        """The changes from that log entry on. Blocking. :raises Broken: OSError."""
+        return files.read_from(self.directory, CHANGES, index)
+
     def verify(self) -> tuple[AuditChain, ...]:
         """Both chains, read as a whole. Blocking. :raises OSError:"""
         self.flush()

@@ -12,7 +12,7 @@ import pytest
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.security.audit.chain import Broken
-from blixard.security.audit.files import ChainFiles, paths_of, read, read_head, verify
+from blixard.security.audit.files import ChainFiles, paths_of, read, read_from, read_head, verify
 
 ROTATE = 1200  # three records a file
 
@@ -59,6 +59,24 @@ def test_a_whole_chain_across_files(directory: Path) -> None:
     assert head is not None and (head.hash, head.index) == (found.hash, 10)
     files = [*directory.iterdir()]
     assert {path.stat().st_mode & 0o777 for path in files} == {0o600}
+
+
+@pytest.mark.parametrize("index", range(1, 13))
+def test_reading_from_an_entry(directory: Path, index: int) -> None:
+    with paths_of(directory, "c")[-1].open("ab") as newest:
+        newest.write(b"half a line")
+    found = [one.resource for one in read_from(directory, "c", index)]
+    assert found == everything(10)[index - 1 :]
+
+
+def test_reading_from_an_entry_verifies_only_from_there(tmp_path: Path) -> None:
+    opened(tmp_path).append([event(number) for number in range(2, 200, 2)], 200)
+    (path,) = paths_of(tmp_path, "c")
+    lines = path.read_bytes().splitlines(keepends=True)
+    path.write_bytes(b"".join(lines[:10] + lines[11:]))
+    assert [one.index for one in read_from(tmp_path, "c", 195)] == [196, 198]
+    with pytest.raises(Broken, match="where record 11 belongs"):
+        list(read_from(tmp_path, "c", 5))
 
 
 def test_it_goes_on_where_it_ended(directory: Path) -> None:
