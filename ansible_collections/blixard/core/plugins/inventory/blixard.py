@@ -6,14 +6,16 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 name: blixard
-short_description: VMs of a Blixard cluster as hosts
+short_description: VMs and nodes of a Blixard cluster as hosts
 version_added: "0.6.0"
 description:
   - Has each VM as a host, by one call of the API. The inventory file's name ends in C(blixard.yml) or
     C(blixard.yaml).
-  - Every host has the variable C(blixard), the VM as M(blixard.core.blixard_vm_info) returns it, and
+  - Every VM has the variable C(blixard), the VM as M(blixard.core.blixard_vm_info) returns it, and
     C(ansible_host), its first address. VMs that have none yet, and those on the network C(user) alone, which takes
     no connections, are without C(ansible_host).
+  - Options may be templates, which can use lookups and extra variables. One that comes out empty counts as not set.
+  - A relative O(ca_file), and the relative directory of a file cache, are relative to the inventory file.
 options:
   plugin:
     description: Says that the file is for this plugin.
@@ -35,7 +37,7 @@ options:
       - name: BLIXARD_TOKEN
   ca_file:
     description: PEM file with the authority of the cluster's certificates.
-    type: path
+    type: str
     env:
       - name: BLIXARD_CA_FILE
   caller:
@@ -58,6 +60,54 @@ options:
     description: Only VMs that carry all these labels.
     type: dict
     default: {}
+  include:
+    description:
+      - What becomes a host.
+      - With V(nodes), the cluster's own machines are in the group C(blixard), on which the playbooks of this
+        collection run, and the VMs are in C(blixard_vms). This needs a token without tenants.
+      - A node has the variable C(blixard_node), as M(blixard.core.blixard_node_info) returns it. Its C(ansible_host)
+        is the address at which the other members reach it, unless an earlier inventory source has set one.
+      - A VM that has the name of a node is then left out, with a warning.
+    type: list
+    elements: str
+    choices: [vms, nodes]
+    default: [vms]
+    version_added: "0.9.0"
+  node_compose:
+    description: Like O(compose), which applies to VMs only, for nodes.
+    type: dict
+    default: {}
+    version_added: "0.9.0"
+  node_groups:
+    description: Like O(groups), which applies to VMs only, for nodes.
+    type: dict
+    default: {}
+    version_added: "0.9.0"
+  node_keyed_groups:
+    description: Like O(keyed_groups), which applies to VMs only, for nodes.
+    type: list
+    elements: dict
+    default: []
+    version_added: "0.9.0"
+  guest_connection:
+    description:
+      - Which VMs are reached by P(blixard.core.guest#connection). V(without_address) are those that have no
+        C(ansible_host).
+      - They also get O(endpoint) and O(ca_file), if the inventory file sets them. The token is never put into host
+        variables; give it to the connection in E(BLIXARD_TOKEN) or C(ansible_blixard_token).
+    type: str
+    choices: [never, without_address, always]
+    default: never
+    version_added: "0.9.0"
+  cache_stale_timeout:
+    description:
+      - For how many seconds after O(cache_timeout) the cache is still used, with a warning, if the cluster does not
+        answer. V(0) turns this off. It needs O(cache=true) and a O(cache_plugin) that outlives the run.
+      - An expired cache is not used if the cluster refuses the call, nor with C(--flush-cache) or
+        C(refresh_inventory).
+    type: int
+    default: 86400
+    version_added: "0.9.0"
 extends_documentation_fragment:
   - constructed
   - inventory_cache
@@ -85,66 +135,167 @@ keyed_groups:
     prefix: 'on'
 compose:
   ansible_user: "'debian'"
+
+---
+# The nodes too, and a cache that stands in for a day when the cluster does not answer.
+plugin: blixard.core.blixard
+endpoint: https://node1.example:8001
+token: "{{ lookup('ansible.builtin.env', 'PRODUCTION_TOKEN') }}"
+ca_file: ca.pem
+include: [vms, nodes]
+node_keyed_groups:
+  - key: blixard_node.labels.rack
+    prefix: rack
+guest_connection: without_address
+cache: true
+cache_plugin: ansible.builtin.jsonfile
+cache_connection: .cache
+cache_timeout: 60
 """
 
-import os
+import hashlib
+import json
+import time
+from datetime import timedelta
+from typing import Any
 
+from ansible import template
 from ansible.errors import AnsibleParserError
+from ansible.inventory.data import InventoryData
+from ansible.parsing.dataloader import DataLoader
 from ansible.plugins.inventory import BaseInventoryPlugin, Cacheable, Constructable
-from ansible.utils.unsafe_proxy import wrap_var
-from ansible_collections.blixard.core.plugins.module_utils._argspec import CONNECTION_ENV
+from ansible_collections.blixard.core.plugins.module_utils import _nodes, _vm
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._vm import info
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params
+from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import beside, templated
 
-CONNECTION = ("endpoint", "token", "ca_file", "caller", "timeout", "retries")
+NODES_GROUP, VMS_GROUP = "blixard", "blixard_vms"
+FILE_CACHES = ("jsonfile", "yaml", "pickle")
+"""Cache plugins whose `cache_connection` is a directory."""
 
 
 class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
-    """One call, or none where the cache knows the VMs."""
+    """One call for all VMs and two for all nodes, or none where the cache knows them."""
 
     NAME = "blixard.core.blixard"
 
-    def verify_file(self, path):
+    def verify_file(self, path: str) -> bool:
         return super().verify_file(path) and path.endswith(("blixard.yml", "blixard.yaml"))
 
-    def parse(self, inventory, loader, path, cache=True):
+    def parse(self, inventory: InventoryData, loader: DataLoader, path: str, cache: bool = True) -> None:
         super().parse(inventory, loader, path, cache)
-        for variable in CONNECTION_ENV.values():
-            # An empty one is an unset one; Ansible would make a directory of an empty path.
-            if not os.environ.get(variable):
-                os.environ.pop(variable, None)
+        self._source = path
         self._read_config_data(path)
-        for vm in self._vms(self.get_cache_key(path), cache):
-            self._add(vm)
-
-    def _vms(self, key, cache):
-        kept = self.get_option("cache")
-        if kept and cache and key in self._cache:
-            return self._cache[key]
-        params = {name: self.get_option(name) for name in (*CONNECTION, "node", "labels")}
+        params = api_params(self.get_options())
         try:
-            vms = info(client_for(params), dict(params, name=None))["vms"]
+            seen = self._cached(params, refresh=not cache) if self.get_option("cache") else self._ask(params)
         except ApiError as error:
-            raise AnsibleParserError("blixard: {0}".format(error)) from None
-        if kept:
-            self._cache[key] = vms
-        return vms
+            raise AnsibleParserError(f"blixard: {error}") from None
+        # Without nodes the VMs stay in `ungrouped`, as playbooks for earlier versions expect.
+        group = inventory.add_group(VMS_GROUP) if seen["nodes"] else None
+        for node in seen["nodes"]:
+            self._add_node(node)
+        nodes = {node["name"] for node in seen["nodes"]}
+        for vm in seen["vms"]:
+            name = vm["spec"]["name"]
+            if name in nodes:  # else whoever may name a VM could receive the tasks of a node
+                self.display.warning(f"blixard: VM {name} is left out: a node has the same name")
+            else:
+                self._add_vm(vm, group)
 
-    def _add(self, vm):
+    def set_options(self, task_keys: Any = None, var_options: Any = None, direct: Any = None) -> None:
+        """Templates are filled in first: Ansible would refuse one as a number, or split it at its commas."""
+        self.templar.available_variables = var_options or {}
+        self._written = written = templated(direct or {}, self.templar.template)
+        super().set_options(task_keys, var_options, written)
+        for name in sorted(written.keys() - self.option_definitions.keys()):
+            self.display.warning(f"blixard: unknown option {name} in {self._source}")
+        in_files = self.get_option("cache_plugin").rpartition(".")[2] in FILE_CACHES
+        for name in ("ca_file", "cache_connection") if in_files else ("ca_file",):
+            if name in written:
+                self.set_option(name, beside(self._source, self.get_option(name)))
+
+    def _ask(self, params: dict[str, Any]) -> dict[str, Any]:
+        client, include = client_for(params), self.get_option("include")
+        seen = {"at": time.time(), "vms": [], "nodes": []}
+        try:
+            if "vms" in include:
+                filters = {"name": None, "node": self.get_option("node"), "labels": self.get_option("labels")}
+                seen["vms"] = _vm.info(client, filters)["vms"]
+            if "nodes" in include:
+                seen["nodes"] = _nodes.info(client, {"name": None, "wait": False, "wait_timeout": 0})["nodes"]
+        finally:
+            client.close()  # or every worker would inherit the connection
+        return seen
+
+    def _cached(self, params: dict[str, Any], *, refresh: bool) -> dict[str, Any]:
+        fresh_seconds = self.get_option("cache_timeout")
+        if fresh_seconds:
+            # The cache plugin has to keep an entry for as long as it may stand in for the cluster.
+            self.set_option("cache_timeout", fresh_seconds + max(0, self.get_option("cache_stale_timeout")))
+            self.load_cache_plugin()
+        key = self._key(params)
+        kept = None if refresh else self._cache.get(key)
+        age = time.time() - kept["at"] if kept else 0
+        if kept and (not fresh_seconds or 0 <= age <= fresh_seconds):
+            return kept
+        try:
+            self._cache[key] = seen = self._ask(params)
+        except ApiError as error:
+            if not kept or error.code not in AWAY:
+                raise
+            self.display.warning(
+                f"blixard: using the cached inventory, {timedelta(seconds=round(age))} old, "
+                f"because the cluster does not answer: {error}"
+            )
+            return kept
+        return seen
+
+    def _key(self, params: dict[str, Any]) -> str:
+        """Through templates and the environment, one file can stand for several clusters or tenants."""
+        asked = [params["endpoint"], params["token"], *map(self.get_option, ("include", "node", "labels"))]
+        digest = hashlib.sha256(json.dumps(asked, default=str).encode()).hexdigest()
+        return f"{self.get_cache_key(self._source)}_{digest[:16]}"
+
+    def _add_node(self, node: dict[str, Any]) -> None:
+        name = node["name"]
+        self.inventory.add_host(name, self.inventory.add_group(NODES_GROUP))
+        variables = {"blixard_node": node}
+        host = node["member"]["address"].rpartition(":")[0].strip("[]") if node["member"] else ""
+        if host and "ansible_host" not in self.inventory.get_host(name).vars:
+            variables["ansible_host"] = host
+        self._describe(name, variables, "node_")
+
+    def _add_vm(self, vm: dict[str, Any], group: str | None) -> None:
         name = vm["spec"]["name"]
-        self.inventory.add_host(name)
-        # Who may describe a VM is not to run templates here.
-        variables = {"blixard": wrap_var(vm)}
+        self.inventory.add_host(name, group)
+        variables = {"blixard": vm}
         if vm["status"]["addresses"] and any(nic["network"] != "user" for nic in vm["spec"]["nics"]):
             variables["ansible_host"] = vm["status"]["addresses"][0]
+        when = self.get_option("guest_connection")
+        if when == "always" or (when == "without_address" and "ansible_host" not in variables):
+            variables["ansible_connection"] = "blixard.core.guest"
+            # Not those from the environment: AWX gives each job a CA file of its own.
+            for option in self._written.keys() & {"endpoint", "ca_file"}:
+                variables[f"ansible_blixard_{option}"] = self.get_option(option)
+        self._describe(name, variables, "")
+
+    def _describe(self, name: str, variables: dict[str, Any], prefix: str) -> None:
+        """Gives a host its variables, and what the options that begin with `prefix` make of them."""
+        variables = _no_templates(variables)
         for variable, value in variables.items():
             self.inventory.set_variable(name, variable, value)
         strict = self.get_option("strict")
-        self._set_composite_vars(self.get_option("compose"), variables, name, strict=strict)
-        self._add_host_to_composed_groups(
-            self.get_option("groups"), variables, name, strict=strict
-        )
-        self._add_host_to_keyed_groups(
-            self.get_option("keyed_groups"), variables, name, strict=strict
-        )
+        self._set_composite_vars(self.get_option(f"{prefix}compose"), variables, name, strict=strict)
+        self._add_host_to_composed_groups(self.get_option(f"{prefix}groups"), variables, name, strict=strict)
+        self._add_host_to_keyed_groups(self.get_option(f"{prefix}keyed_groups"), variables, name, strict=strict)
+
+
+def _no_templates(variables: dict[str, Any]) -> dict[str, Any]:
+    """Whoever may describe a VM must not run templates on the controller."""
+    if hasattr(template, "trust_as_template"):  # since ansible-core 2.19 only marked text is a template
+        return variables
+    from ansible.utils.unsafe_proxy import wrap_var
+
+    return wrap_var(variables)

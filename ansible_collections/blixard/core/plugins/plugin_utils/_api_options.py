@@ -1,0 +1,43 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""How plugins on the controller reach the API.
+
+Nothing of Ansible is imported here: ansible-rulebook may run in a Python that lacks it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import Any
+
+from ansible_collections.blixard.core.plugins.module_utils._address import DEFAULT_ENDPOINT
+
+AWAY = ("unavailable", "deadline_exceeded")
+"""The error codes of a cluster that does not answer, as opposed to one that refuses."""
+
+
+def api_params(options: Mapping[str, Any]) -> dict[str, Any]:
+    """The arguments of `client_for`. An empty option or variable counts as not set."""
+
+    def given(name: str) -> str | None:
+        value = options.get(name) or ""
+        text = ",".join(value) if isinstance(value, list) else str(value)
+        return text or os.environ.get(f"BLIXARD_{name.upper()}") or None
+
+    ca_file = given("ca_file")
+    return {
+        "endpoint": (given("endpoint") or DEFAULT_ENDPOINT).split(","),
+        "token": given("token"),
+        "ca_file": ca_file and expanded(ca_file),
+        "caller": given("caller"),
+        "timeout": options["timeout"],
+        "retries": options["retries"],
+    }
+
+
+def expanded(path: str) -> str:
+    """A path with ``~`` and ``$VARIABLE`` replaced, as in the options of modules."""
+    return os.path.expanduser(os.path.expandvars(path))

@@ -1,0 +1,39 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""The options of an inventory file, with templates filled in and relative paths resolved."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from ansible.errors import AnsibleError, AnsibleParserError
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import expanded
+
+_PER_HOST = ("compose", "groups", "keyed_groups")
+"""Options whose expressions are evaluated later, with the variables of each host."""
+
+
+def templated(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dict[str, Any]:
+    """The options with their templates filled in. One that comes out empty is left out."""
+    result = {}
+    for name, value in options.items():
+        if name.removeprefix("node_") not in _PER_HOST:
+            try:
+                value = template(value)
+            except AnsibleError as error:
+                raise AnsibleParserError(f"blixard: {name}: {error}") from None
+        if value not in ("", None):
+            result[name] = value
+    return result
+
+
+def beside(source: str, path: str) -> str:
+    """The absolute form of a path that the inventory file `source` names."""
+    path = expanded(path)
+    there = os.path.join(os.path.dirname(source), path)
+    # Files written for versions before 0.9.0 count on the working directory.
+    return os.path.abspath(path if os.path.exists(path) and not os.path.exists(there) else there)
