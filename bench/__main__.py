@@ -29,6 +29,7 @@ BENCHMARKS: Mapping[str, str] = {
     "fallback": "bench.fallback",
     "fanout": "bench.fanout",
     "image_import": "bench.image_import",
+    "inventory": "bench.inventory",
     "lane": "bench.lane",
     "loss": "bench.loss",
     "place": "bench.place",
