@@ -1,0 +1,166 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+name: blixard
+short_description: Read VMs, nodes, images and volumes of a Blixard cluster
+version_added: "0.9.0"
+description:
+  - Asks the API from the controller, with one call for each term.
+options:
+  _terms:
+    description:
+      - V(vms), V(nodes), V(images) or V(volumes) for all of a kind. Use C(query) for these, to get a list however
+        many there are.
+      - V(vm/NAME), V(node/NAME), V(volume/NAME) or V(image/NAME:VERSION) for one. V(image/NAME) is the newest version.
+      - V(cluster) for the cluster's status.
+    type: list
+    elements: str
+    required: true
+  node:
+    description: Only the V(vms) or V(volumes) on this node.
+    type: str
+  labels:
+    description: Only the V(vms) or V(nodes) that carry all these labels.
+    type: dict
+    default: {}
+  on_missing:
+    description: What to do with a term that names something that does not exist.
+    type: str
+    choices: [error, skip]
+    default: error
+  endpoint:
+    description: Where the API listens, in order of preference, as for the modules.
+    type: list
+    elements: str
+    default:
+      - unix:///run/blixard/api.sock
+    env:
+      - name: BLIXARD_ENDPOINT
+  token:
+    description: API token for V(https://) endpoints.
+    type: str
+    env:
+      - name: BLIXARD_TOKEN
+  ca_file:
+    description: PEM file with the authority of the cluster's certificates.
+    type: str
+    env:
+      - name: BLIXARD_CA_FILE
+  caller:
+    description: What the caller calls itself in the cluster's audit log.
+    type: str
+    env:
+      - name: BLIXARD_CALLER
+  timeout:
+    description: Seconds for one call, repeated attempts included.
+    type: float
+    default: 30.0
+  retries:
+    description: How often to try again after all endpoints were unavailable.
+    type: int
+    default: 5
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_vm_info
+"""
+
+EXAMPLES = r"""
+- name: Show the node of each web server
+  ansible.builtin.debug:
+    msg: "{{ item.spec.name }} is on {{ item.node }}"
+  loop: "{{ query('blixard.core.blixard', 'vms', labels={'tier': 'web'}) }}"
+
+- name: Show which node leads
+  ansible.builtin.debug:
+    msg: "{{ lookup('blixard.core.blixard', 'cluster').leader }}"
+
+- name: Show the addresses of db1, if there is such a VM
+  ansible.builtin.debug:
+    var: item.status.addresses
+  loop: "{{ query('blixard.core.blixard', 'vm/db1', on_missing='skip') }}"
+"""
+
+RETURN = r"""
+_raw:
+  description: What the terms name, in their order, with the fields that the API gives it.
+  type: list
+  elements: dict
+"""
+
+from typing import Any
+
+from ansible.errors import AnsibleLookupError
+from ansible.plugins.lookup import LookupBase
+from ansible_collections.blixard.core.plugins.module_utils._client import Client, client_for
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._text import text_map
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import api_params
+
+LISTS = {
+    "vms": "VmService/ListVms",
+    "nodes": "NodeService/ListNodes",
+    "images": "VmImageService/ListVmImages",
+    "volumes": "VolumeService/ListVolumes",
+}
+FILTERS = {"node": ("vms", "volumes"), "labels": ("vms", "nodes")}
+TERMS = "vms, nodes, images, volumes, cluster, vm/NAME, node/NAME, image/NAME:VERSION or volume/NAME"
+
+
+class LookupModule(LookupBase):
+    """Terms name things as the audit log does, so the `resource` of an event can be looked up."""
+
+    def run(self, terms: list[str], variables: dict[str, Any] | None = None, **kwargs: Any) -> list[dict[str, Any]]:
+        self.set_options(var_options=variables, direct=dict(kwargs, _terms=terms))
+        # A misspelt filter would silently select everything.
+        if unknown := sorted(kwargs.keys() - self.option_definitions.keys()):
+            raise AnsibleLookupError(f"blixard: unknown option {', '.join(unknown)}")
+        if not terms:
+            raise AnsibleLookupError(f"blixard: name what to look up: {TERMS}")
+        found = []
+        for term in terms:
+            try:
+                found += self._look_up(str(term))
+            except ApiError as error:
+                if error.code != "not_found" or self.get_option("on_missing") == "error":
+                    raise AnsibleLookupError(f"blixard: {term}: {error}") from None
+        return found
+
+    def _look_up(self, term: str) -> list[dict[str, Any]]:
+        given = {"node": self.get_option("node"), "labels": text_map("labels", self.get_option("labels"))}
+        filters = {name: value for name, value in given.items() if value}
+        for name in filters:
+            if term not in FILTERS[name]:
+                raise ApiError("invalid_argument", f"{name} applies only to {' and '.join(FILTERS[name])}")
+        client = client_for(api_params(self.get_options()))
+        return _all(client, term, filters) if term in LISTS else [_one(client, term)]
+
+
+def _all(client: Client, kind: str, filters: dict[str, Any]) -> list[dict[str, Any]]:
+    if kind != "nodes":
+        return client.call(LISTS[kind], filters)[kind]
+    labels = filters.get("labels", {}).items()
+    return [node for node in client.call(LISTS[kind], {})[kind] if labels <= node["labels"].items()]
+
+
+def _one(client: Client, term: str) -> dict[str, Any]:
+    match term.split("/", 1):
+        case ["cluster"]:
+            return client.call("ClusterService/GetClusterStatus", {})
+        case ["vm", name]:
+            return client.call("VmService/GetVmStatus", {"name": name})["vm"]
+        case ["volume", name]:
+            return client.call("VolumeService/GetVolume", {"name": name})["volume"]
+        case ["image", image]:
+            name, version = image.partition(":")[::2]
+            return client.call("VmImageService/GetVmImage", {"name": name, "version": version})["image"]
+        case ["node", name]:
+            for node in _all(client, "nodes", {}):
+                if node["name"] == name:
+                    return node
+            raise ApiError("not_found", f"there is no node {name}")
+    raise ApiError("invalid_argument", f"unknown term; use {TERMS}")
