@@ -1,0 +1,142 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""Events of a Blixard cluster, for ansible-rulebook."""
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+short_description: Receive the events of a Blixard cluster
+version_added: "0.9.0"
+description:
+  - Asks the cluster what has happened, and hands each event to the rules as C(event.blixard).
+  - It keeps trying while the cluster does not answer, and ends if the cluster refuses it.
+options:
+  types:
+    description:
+      - The events that are wanted; all by default.
+      - V(change), V(gap) and V(disk_failed) need the role auditor or admin.
+    type: list
+    elements: str
+    choices: [change, gap, disk_failed, vm_state, node_state]
+  after_index:
+    description: Begin after the event with this C(index); V(0) replays the whole audit log. By default, begin now.
+    type: int
+  index_file:
+    description: File that keeps the index over a restart. Once it exists, O(after_index) is ignored.
+    type: str
+  interval:
+    description: Seconds between two looks at the cluster.
+    type: float
+    default: 5.0
+  endpoint:
+    description: Where the API listens, as for the modules. By default E(BLIXARD_ENDPOINT), or the local socket.
+    type: list
+    elements: str
+  token:
+    description: API token for V(https://) endpoints. By default E(BLIXARD_TOKEN).
+    type: str
+  ca_file:
+    description: PEM file with the authority of the cluster's certificates. By default E(BLIXARD_CA_FILE).
+    type: str
+  caller:
+    description: What the caller calls itself in the cluster's audit log. By default E(BLIXARD_CALLER).
+    type: str
+  timeout:
+    description: Seconds for one call.
+    type: float
+    default: 30.0
+"""
+
+EXAMPLES = r"""
+- blixard.core.events:
+    types: [vm_state, disk_failed]
+    index_file: ~/.local/state/blixard/events.json
+"""
+
+import asyncio
+import logging
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+# ansible-rulebook runs this file by its path, without Ansible's loader for collections.
+sys.path.insert(0, str(Path(__file__).absolute().parents[7]))
+try:
+    from ansible_collections.blixard.core.plugins.module_utils._client import Client
+    from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+    from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params, expanded
+    from ansible_collections.blixard.core.plugins.plugin_utils._events import TYPES
+    from ansible_collections.blixard.core.plugins.plugin_utils._position import Position, load, save
+    from ansible_collections.blixard.core.plugins.plugin_utils._watcher import Watcher
+finally:
+    del sys.path[0]
+
+OPTIONS = ("types", "after_index", "index_file", "interval", "endpoint", "token", "ca_file", "caller", "timeout")
+
+_log = logging.getLogger("blixard.core.events")
+
+
+async def main(queue: asyncio.Queue, args: dict[str, Any]) -> None:
+    """Puts events into the queue until it is cancelled.
+
+    :raises ValueError: for a wrong option.
+    :raises ApiError: if the cluster refuses a call.
+    """
+    if unknown := sorted(args.keys() - OPTIONS):
+        raise ValueError(f"unknown option {', '.join(unknown)}; use {', '.join(OPTIONS)}")
+    args = {"interval": 5, "timeout": 30} | {name: value for name, value in args.items() if value not in ("", None)}
+    interval = _number(args, "interval", float, least=0.05)
+    after = Position("", _number(args, "after_index", int, least=0)) if "after_index" in args else None
+    file = Path(expanded(args["index_file"])) if "index_file" in args else None
+    saved = load(file) if file else None
+    # Not `client_for`: two sources would share its connection from two threads.
+    params = api_params(dict(args, timeout=_number(args, "timeout", float, least=0.1), retries=0))
+    watcher = Watcher(Client(params.pop("endpoint"), **params), _types(args), saved or after)
+    while True:
+        for event in await _look(watcher, interval):
+            await queue.put({"blixard": event})
+        if file and watcher.position != saved:
+            saved = watcher.position
+            await asyncio.to_thread(save, file, saved)
+        if not watcher.behind:
+            await asyncio.sleep(interval)
+
+
+async def _look(watcher: Watcher, interval: float) -> list[dict[str, Any]]:
+    """The new events, as soon as the cluster answers."""
+    warned = False
+    while True:
+        try:
+            events = await asyncio.to_thread(watcher.look)
+        except ApiError as error:
+            if error.code not in AWAY and not error.transient:
+                raise
+            if not warned:
+                _log.warning("blixard: the cluster does not answer; trying every %g s: %s", interval, error)
+            warned = True
+            await asyncio.sleep(max(interval, error.retry_after or 0))
+        else:
+            if warned:
+                _log.warning("blixard: the cluster answers again")
+            return events
+
+
+def _types(args: dict[str, Any]) -> list[str]:
+    types = args.get("types", list(TYPES))
+    if not isinstance(types, list) or not types or any(one not in TYPES for one in types):
+        raise ValueError(f"types: must be a list of one or more of {', '.join(TYPES)}")
+    return types
+
+
+def _number(args: dict[str, Any], name: str, convert: Callable[[Any], Any], least: float) -> Any:
+    problem = ValueError(f"{name}: must be a number of at least {least:g}, not {args[name]!r}")
+    try:
+        number = convert(args[name])
+    except (TypeError, ValueError):
+        raise problem from None
+    if number < least:
+        raise problem
+    return number

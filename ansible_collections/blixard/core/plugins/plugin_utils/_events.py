@@ -1,0 +1,92 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""The events that audit records, and differences between two looks at the cluster, stand for. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+TYPES = ("change", "gap", "disk_failed", "vm_state", "node_state")
+Json = dict[str, Any]
+
+_IO_ERROR = re.compile(r"(?:^|[;,] )\w+: I/O error")
+_TEMPLATE = re.compile(r"\{(?=[{%#])|#(?=jinja2:)")
+_RECORD = ("index", "at_ms", "method", "resource", "fields", "principal", "caller", "tenant", "request_id")
+
+
+def of_record(record: Json) -> Iterator[Json]:
+    """The events of one record of the audit log."""
+    kind, name = record["resource"].partition("/")[::2]
+    if record["method"] == "lost":
+        yield {"type": "gap", "index": record["index"], "entries": name}
+    elif record["code"] == "ok":
+        yield {"type": "change", "kind": kind, "name": name, **{key: record[key] for key in _RECORD}}
+        # Of a VM, `fields` can hold what a tenant has typed.
+        if kind == "image" and "copy=damaged" in record["fields"]:
+            yield dict(_disk_failed(record["node"], "image_damaged", record["resource"]), index=record["index"])
+
+
+def of_vms(before: Mapping[str, Json] | None, now: Mapping[str, Json]) -> Iterator[Json]:
+    """What has become of the VMs, which are given by uuid. The first look reports only faults."""
+    for uuid, vm in now.items():
+        old = (before or {}).get(uuid)
+        previous = old["status"]["state"] if old else "absent"
+        if before is not None and vm["status"]["state"] != previous:
+            yield _vm_state(vm, previous, vm["status"]["state"])
+        if _has_io_error(vm) and not (old and _has_io_error(old)):
+            yield _disk_failed(vm["node"], "io_error", f"vm/{vm['spec']['name']}")
+    for uuid, vm in (before or {}).items():
+        if uuid not in now:
+            yield _vm_state(vm, vm["status"]["state"], "absent")
+
+
+def node_states(nodes: list[Json]) -> dict[str, str]:
+    """The state of each node, by name."""
+    return {node["name"]: "unreachable" if node["silent_since_ms"] else node["state"] for node in nodes}
+
+
+def of_nodes(before: Mapping[str, str] | None, now: Mapping[str, str]) -> Iterator[Json]:
+    """The differences between two `node_states`. The first look reports only faults."""
+    if before is None:
+        before = {name: "unknown" if state == "unreachable" else state for name, state in now.items()}
+    for name in sorted({*before, *now}):
+        previous, state = before.get(name, "absent"), now.get(name, "absent")
+        if state != previous:
+            yield {"type": "node_state", "node": name, "state": state, "previous": previous}
+
+
+def defused(value: Any) -> Any:
+    """A copy in which no text is a template.
+
+    Playbooks get the event as extra variables, which Ansible trusts, and any tenant can put text into one.
+    """
+    if isinstance(value, dict):
+        return {key: defused(inner) for key, inner in value.items()}
+    if isinstance(value, list):
+        return [defused(inner) for inner in value]
+    return _TEMPLATE.sub(r"\g<0> ", value) if isinstance(value, str) else value
+
+
+def _has_io_error(vm: Json) -> bool:
+    return vm["status"]["state"] == "paused" and bool(_IO_ERROR.search(vm["status"]["message"]))
+
+
+def _disk_failed(node: str, cause: str, resource: str) -> Json:
+    return {"type": "disk_failed", "node": node, "cause": cause, "resource": resource}
+
+
+def _vm_state(vm: Json, previous: str, state: str) -> Json:
+    return {
+        "type": "vm_state",
+        "name": vm["spec"]["name"],
+        "node": vm["node"],
+        "tenant": vm["tenant"],
+        "labels": vm["spec"]["labels"],
+        "state": state,
+        "previous": previous,
+        "message": vm["status"]["message"],
+    }

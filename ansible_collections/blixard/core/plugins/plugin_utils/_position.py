@@ -1,0 +1,41 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""How far the event source has read a cluster's log, and the file that keeps it over a restart."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Position(NamedTuple):
+    """The last log entry that was handed on. An empty `cluster` stands for any."""
+
+    cluster: str
+    index: int
+
+
+def load(path: Path) -> Position | None:
+    """None if there is no such file. :raises ValueError: if it holds something else."""
+    try:
+        saved = json.loads(path.read_bytes())
+        return Position(saved["cluster"], int(saved["index"]))
+    except FileNotFoundError:
+        return None
+    except (KeyError, TypeError, ValueError):
+        raise ValueError(f"index_file: {path} holds no index; remove it, or name another file") from None
+
+
+def save(path: Path, position: Position) -> None:
+    """A crash leaves the old position or the new one."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    new = path.with_name(f"{path.name}.new")
+    with new.open("w", encoding="utf-8") as file:
+        json.dump(position._asdict(), file)
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(path)

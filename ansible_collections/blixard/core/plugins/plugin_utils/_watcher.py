@@ -1,0 +1,76 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""Asks a cluster what has happened since it was last asked."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from itertools import islice
+
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.plugin_utils import _events
+from ansible_collections.blixard.core.plugins.plugin_utils._events import Json
+from ansible_collections.blixard.core.plugins.plugin_utils._position import Position
+
+BATCH = 1000
+"""The most records of one look, so that a long backlog does not have to fit into memory."""
+
+_log = logging.getLogger(__name__)
+
+
+class Watcher:
+    """Blocking. `position` is how far it has read; `behind` says that more records are waiting.
+
+    :param position: where to go on; None: with what happens after the first look.
+    """
+
+    def __init__(self, client: Client, types: Collection[str], position: Position | None) -> None:
+        self.position = position
+        self.behind = False
+        self._client = client
+        self._types = set(types)
+        self._newest: Position | None = None
+        self._vms: dict[str, Json] | None = None
+        self._nodes: dict[str, str] | None = None
+
+    def look(self) -> list[Json]:
+        """The new events. :raises ApiError: then nothing is lost: the next look has them."""
+        self.behind = False
+        status = self._client.call("ClusterService/GetClusterStatus", {})
+        newest = Position(status["cluster_id"], status["applied_index"])
+        index = self._index(newest)
+        records = self._records(index) if self._types & {"change", "gap", "disk_failed"} else []
+        events = [event for record in records for event in _events.of_record(record)]
+        if self._types & {"vm_state", "disk_failed"} and newest != self._newest:
+            vms = {vm["uuid"]: vm for vm in self._client.call("VmService/ListVms", {})["vms"]}
+            events += _events.of_vms(self._vms, vms)
+            self._vms = vms
+        nodes = _events.node_states(status["nodes"])
+        events += _events.of_nodes(self._nodes, nodes)
+        self._nodes, self._newest = nodes, newest
+        self.position = Position(newest.cluster, records[-1]["index"] if records else index)
+        self.behind = len(records) == BATCH
+        return [_events.defused(dict(one, cluster=newest.cluster)) for one in events if one["type"] in self._types]
+
+    def _index(self, newest: Position) -> int:
+        """The log entry after which records are new."""
+        if self.position is None:
+            return newest.index
+        if self.position.cluster in ("", newest.cluster) and self.position.index <= newest.index:
+            return self.position.index
+        _log.warning(
+            "blixard: index %d is from another cluster, or from before a restore; going on after index %d",
+            self.position.index,
+            newest.index,
+        )
+        return newest.index
+
+    def _records(self, after: int) -> list[Json]:
+        return self._client.stream(
+            "AuditService/ListAuditEvents",
+            {"from_index": after + 1},
+            lambda items: [item["event"] for item in islice(items, BATCH)],
+        )

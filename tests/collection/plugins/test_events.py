@@ -1,0 +1,190 @@
+"""The event source, loaded as ansible-rulebook loads it, against a real daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import runpy
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from msgspec.structs import asdict
+
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.plugin_utils import _events, _position, _watcher
+from ansible_collections.blixard.core.tests.unit.values import vm
+from blixard.client.aio import AsyncClient
+from blixard.model.audit import AuditEvent
+from blixard.model.cluster import Role
+from blixard.model.vm import Power, VmSpec
+from blixard.state import audit
+from blixard.state.cluster import ClusterState
+from tests.collection.plugins.conftest import damage_an_image
+from tests.support.daemon import ROOT, DaemonProcess
+
+EXTENSIONS = ROOT / "ansible_collections/blixard/core/extensions"
+SOURCE = runpy.run_path(str(EXTENSIONS / "eda/plugins/event_source/events.py"))
+SECONDS = 120
+
+
+class Received:
+    """Stands where the rules' queue does."""
+
+    def __init__(self) -> None:
+        self.queue: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+
+    async def until(self, **wanted: object) -> list[dict[str, Any]]:
+        """The next events, up to one that has these values."""
+        events: list[dict[str, Any]] = []
+        while not events or not wanted.items() <= events[-1].items():
+            events.append((await self.queue.get())["blixard"])
+        return events
+
+
+@asynccontextmanager
+async def running(daemon: DaemonProcess, **options: object) -> AsyncIterator[Received]:
+    received, args = Received(), {"endpoint": daemon.endpoint, "interval": 0.1, **options}
+    async with asyncio.timeout(SECONDS), asyncio.TaskGroup() as group:
+        task = group.create_task(SOURCE["main"](received.queue, args))
+        yield received
+        task.cancel()
+
+
+async def soon(holds: Callable[[], bool]) -> None:
+    while not holds():
+        await asyncio.sleep(0.05)  # neither a file nor a log announces a change
+
+
+async def make_volumes(daemon: DaemonProcess, *names: str) -> None:
+    async with AsyncClient(daemon.endpoint) as client:
+        for name in names:
+            await client.create_volume(name, 1)
+
+
+@pytest.mark.slow
+async def test_nothing_is_lost_or_repeated_over_restarts(
+    daemon: DaemonProcess, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    file = tmp_path / "state" / "index"
+    async with running(daemon, types=["change"], index_file=str(file)) as received:
+        await soon(file.exists)
+        await make_volumes(daemon, "a")
+        (first,) = await received.until(resource="volume/a")
+        await soon(lambda: _position.load(file) == (first["cluster"], first["index"]))
+    await make_volumes(daemon, "b", "c")
+    async with running(daemon, types=["change"], index_file=str(file), after_index=0) as received:
+        assert [one["name"] for one in await received.until(name="c")] == ["b", "c"]
+        daemon.kill()
+        await soon(lambda: "does not answer" in caplog.text)
+        await asyncio.to_thread(daemon.start)
+        await make_volumes(daemon, "d")
+        events = await received.until(name="d")
+        assert [one["name"] for one in events if one["kind"] == "volume"] == ["d"]
+
+
+@pytest.mark.slow
+async def test_a_backlog_comes_without_pauses(
+    daemon: DaemonProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_watcher, "BATCH", 2)
+    async with AsyncClient(daemon.endpoint) as client:
+        indexes = [one.index async for one in client.audit_events() if one.code == "ok"]
+    async with running(daemon, types=["change"], after_index=indexes[0], interval=3600) as received:
+        assert [one["index"] for one in await received.until(index=indexes[-1])] == indexes[1:]
+
+
+@pytest.mark.slow
+async def test_an_index_of_another_cluster_is_given_up(
+    daemon: DaemonProcess, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    _position.save(tmp_path / "index", _position.Position("another", 1))
+    async with running(daemon, types=["change"], index_file=str(tmp_path / "index")) as received:
+        await soon(lambda: "from another cluster" in caplog.text)
+        await make_volumes(daemon, "new")
+        assert len(await received.until(name="new")) == 1
+
+
+@pytest.mark.slow
+async def test_states_and_a_damaged_image(daemon: DaemonProcess, tmp_path: Path) -> None:
+    file = tmp_path / "index"
+    async with running(daemon, index_file=str(file)) as got, AsyncClient(daemon.endpoint) as client:
+        await soon(file.exists)
+        assert got.queue.empty()
+        await client.pause_vm("web1")
+        await got.until(type="vm_state", name="web1", previous="running", state="paused")
+        await client.create_vm(VmSpec(name="brief", image="disk:1"), power=Power.STOPPED)
+        await got.until(type="vm_state", name="brief", previous="absent")
+        await client.delete_vm("brief")
+        await got.until(type="vm_state", name="brief", state="absent")
+        await client.cordon_node("n1", reason="{{{ 6 }}} {% x %}")
+        *_, change = await got.until(type="change", resource="node/n1")
+        assert change["fields"] == ["cordoned", "reason={ { { 6 }}} { % x %}"]
+        await got.until(type="node_state", node="n1", previous="active", state="cordoned")
+        await client.uncordon_node("n1")
+        await asyncio.to_thread(damage_an_image, daemon)
+        await got.until(type="disk_failed", node="n1", resource="image/rotten:1")
+
+
+@pytest.mark.slow
+async def test_a_token_without_the_right_ends_the_source(daemon: DaemonProcess) -> None:
+    async with AsyncClient(daemon.endpoint) as client:
+        token = await client.create_token("looker", Role.VIEWER)
+    args = {"endpoint": daemon.https_endpoint, "ca_file": daemon.ca_file, "token": token}
+    with pytest.raises(ApiError) as caught:
+        await asyncio.wait_for(SOURCE["main"](asyncio.Queue(), args), SECONDS)
+    assert caught.value.code == "permission_denied"
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"typs": []},
+        {"types": ["vm"]},
+        {"interval": 0},
+        {"after_index": "x"},
+        {"index_file": __file__},
+    ],
+)
+async def test_a_wrong_option_is_named(wrong: dict[str, object], tmp_path: Path) -> None:
+    args = {"endpoint": f"unix://{tmp_path}/none", **wrong}
+    with pytest.raises(ValueError, match=next(iter(wrong))):
+        await asyncio.wait_for(SOURCE["main"](asyncio.Queue(), args), 5)
+
+
+def test_the_documentation_has_every_option_and_type() -> None:
+    options = yaml.safe_load(SOURCE["DOCUMENTATION"])["options"]
+    assert tuple(options) == SOURCE["OPTIONS"]
+    assert tuple(options["types"]["choices"]) == _events.TYPES
+
+
+def test_an_io_error_is_a_failed_disk_once_and_a_full_disk_is_none() -> None:
+    libvirt = pytest.importorskip("libvirt")
+    from blixard.vm.libvirt.states import disk_error_reason
+
+    def paused(error: int, node: str = "n1") -> dict[str, Any]:
+        return {"u": vm("paused", node=node, status={"message": disk_error_reason({"vda": error})})}
+
+    broken, full = libvirt.VIR_DOMAIN_DISK_ERROR_UNSPEC, libvirt.VIR_DOMAIN_DISK_ERROR_NO_SPACE
+    (event,) = _events.of_vms(None, paused(broken))
+    assert (event["type"], event["node"], event["cause"]) == ("disk_failed", "n1", "io_error")
+    assert not list(_events.of_vms(paused(broken), paused(broken, "n2"))), "it was moved away"
+    assert not list(_events.of_vms(None, paused(full)))
+
+
+def test_the_first_look_reports_unreachable_nodes() -> None:
+    nodes = [{"name": f"n{ms}", "state": "active", "silent_since_ms": ms} for ms in (0, 1)]
+    (event,) = _events.of_nodes(None, _events.node_states(nodes))
+    assert (event["node"], event["state"]) == ("n1", "unreachable")
+
+
+def test_records_that_a_node_lacks_are_a_gap() -> None:
+    (event,) = _events.of_record(asdict(audit.lost(ClusterState(), 3, 9)))
+    assert (event["type"], event["entries"]) == ("gap", "3-9")
+
+
+def test_a_program_in_a_guest_cannot_pose_as_a_failed_disk() -> None:
+    record = AuditEvent(resource="vm/web1", fields=("copy=damaged",), code="ok")
+    assert [one["type"] for one in _events.of_record(asdict(record))] == ["change"]
