@@ -75,6 +75,7 @@ def test_the_event_query_counts_managed_vms(
         ("blixard_vm", {"name": "web1"}, False, counted),
         ("blixard_vm", {"name": "planned", "image": "disk:1"}, True, []),
         ("blixard_vm", {"name": "nobody", "state": "absent"}, False, []),
+        ("blixard_vms", {"vms": [{"name": "web1"}]}, False, counted),
         ("blixard_vm_snapshot", {"name": "web1", "snapshot": "first"}, False, counted),
     ]
     tasks: list[dict[str, object]] = [

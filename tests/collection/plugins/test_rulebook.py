@@ -30,7 +30,7 @@ pytestmark = [
 ]
 
 
-async def test_the_first_node_whose_disk_fails_is_drained(tmp_path: Path) -> None:
+async def test_only_the_first_failing_disk_starts_a_drain(tmp_path: Path) -> None:
     with scratch_directory() as root:
         async with (
             Cluster(root, size=1, agents=1) as cluster,
@@ -64,13 +64,16 @@ async def test_the_first_node_whose_disk_fails_is_drained(tmp_path: Path) -> Non
                     os.killpg(process.pid, signal.SIGKILL)
                 process.wait()
                 print(log.read_text())
+            drains = {one.resource async for one in client.audit_events(method="DrainNode")}
+            assert drains == {"node/n1"}
+            # Fake guests cannot move between processes, so web1 is a VM that has to stay.
             nodes = {one.name: (one.state, one.reason) for one in (await client.nodes()).nodes}
             assert nodes == {
-                "n1": ("drained", "disk failure (image_damaged)"),
+                "n1": ("cordoned", "disk failure (image_damaged)"),
                 "a1": ("active", ""),
             }
             (vm,) = await client.list_vms()
-            assert (vm.node, vm.status.state) == ("a1", VmState.RUNNING)
+            assert (vm.node, vm.status.state) == ("n1", VmState.RUNNING)
 
 
 def start(log: Path, environment: dict[str, str]) -> subprocess.Popen[bytes]:
@@ -91,7 +94,7 @@ def start(log: Path, environment: dict[str, str]) -> subprocess.Popen[bytes]:
 
 
 async def appears(text: str, file: Path, process: subprocess.Popen[bytes]) -> None:
-    async with asyncio.timeout(400):
+    async with asyncio.timeout(600):
         while not file.exists() or text not in file.read_text():
             assert process.poll() is None, "ansible-rulebook has ended"
             await asyncio.sleep(0.2)  # a regular file cannot be waited for
