@@ -1,6 +1,6 @@
 ---
 # Bring a version of an image to the nodes that are to start VMs from it, before they do:
-#   ansible-playbook playbooks/image_rollout.yml -e image_name=debian -e image_version=13.2 -e image_path=debian.qcow2
+#   ansible-playbook blixard.core.image_rollout -e image_name=debian -e image_version=13.2 -e image_path=debian.qcow2
 # Nodes fetch it from each other; only what older versions do not have already moves. Run it again at any
 # time: it says what has changed, and waits for copies that are still on their way.
 - name: Roll out an image

@@ -3,3 +3,4 @@
 blixard_member_role: ""
 blixard_group: blixard
 blixard_api_port: 8001
+blixard_data_lost: false

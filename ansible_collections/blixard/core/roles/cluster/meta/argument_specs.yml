@@ -28,3 +28,23 @@ argument_specs:
         description: The port of the members' HTTPS API, at which a host joins.
         type: int
         default: 8001
+  remove:
+    short_description: Empty a node and remove it from the cluster
+    version_added: 0.9.0
+    author: Blixard contributors (@blixard)
+    description:
+      - Moves all VMs of the node to other nodes, copies the images that only it has, and removes it.
+        The play needs at least one other member of the cluster.
+      - If a VM cannot move, or the node has a volume that no VM uses, the run fails and the node stays a member.
+      - Nothing is uninstalled. Take the host out of the inventory afterwards.
+    options:
+      blixard_remove:
+        description: The node's name in the cluster.
+        type: str
+        required: true
+      blixard_data_lost:
+        description:
+          - The node is dead for good. The cluster forgets its VMs and volumes, and the images that only it had.
+          - Refused while the node answers.
+        type: bool
+        default: false

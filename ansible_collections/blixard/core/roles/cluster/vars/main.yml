@@ -21,3 +21,21 @@ blixard_largest: "{{ blixard_sizes.index(blixard_sizes | max) }}"
 # What that cluster knows of this host: its record, if it is a member. Numbers are never used again.
 blixard_number: "{{ blixard_status.members | selectattr('name', 'eq', blixard_member) | map(attribute='id') | first }}"
 blixard_records: "{{ blixard_seed_status.members | selectattr('id', 'eq', blixard_number) }}"
+
+# For a removal: what this host, and each host that answered, sees of its cluster.
+blixard_own_view:
+  host: "{{ inventory_hostname }}"
+  node: "{{ blixard_member }}"
+  id: "{{ blixard_number | default(0) }}"
+  size: "{{ blixard_status.members | length }}"
+  has_leader: "{{ blixard_status.members | selectattr('leads') | selectattr('state', 'eq', 'ready') | length > 0 }}"
+blixard_views: "{{ ansible_play_hosts | map('extract', hostvars, 'blixard_view') | select }}"
+
+# A node cannot remove itself. The largest cluster comes first: a host that has not joined is a cluster of one.
+blixard_removers: >-
+  {{ blixard_views | selectattr('has_leader') | rejectattr('node', 'eq', blixard_remove)
+     | sort(attribute='size', reverse=true) }}
+blixard_names: "{{ (blixard_status.members + blixard_listed.nodes) | map(attribute='name') | unique }}"
+blixard_leaving: >-
+  {{ blixard_status.members | selectattr('name', 'eq', blixard_remove) | first
+     | default({'id': none, 'state': 'unreachable'}) }}

@@ -11,7 +11,9 @@ argument_specs:
         anew, one host after another; guests run on.
     options:
       blixard_wheel:
-        description: Path of Blixard's wheel on the controller, as C(pip wheel --no-deps .) makes it.
+        description:
+          - Path of Blixard's wheel on the controller, as C(pip wheel --no-deps .) makes it.
+          - A relative path is looked for beside the playbook, then in the current directory.
         type: path
         required: true
       blixard_wheelhouse:

@@ -10,7 +10,7 @@
 
 - name: Copy the wheel
   ansible.builtin.copy:
-    src: "{{ blixard_wheel }}"
+    src: "{{ blixard_wheel_path }}"
     dest: /opt/blixard/
     mode: "0644"
   register: blixard_copied

@@ -1,7 +1,7 @@
 ---
 - name: Unpack the wheels that it depends on
   ansible.builtin.unarchive:
-    src: "{{ blixard_wheelhouse }}"
+    src: "{{ blixard_wheelhouse_path }}"
     dest: "{{ blixard_home }}"
   when: blixard_wheelhouse | length > 0
 

@@ -1,6 +1,15 @@
 ---
 blixard_home: /opt/blixard/{{ (blixard_wheel | basename).split('-')[1] }}
 
+# Ansible looks for a relative path beside the playbook. A playbook that is run by name lies inside the collection,
+# so the current directory is tried as well.
+blixard_wheel_path: >-
+  {{ lookup('ansible.builtin.first_found', [blixard_wheel], skip=true)
+     or ['.' | realpath, blixard_wheel] | path_join }}
+blixard_wheelhouse_path: >-
+  {{ lookup('ansible.builtin.first_found', [blixard_wheelhouse], skip=true)
+     or ['.' | realpath, blixard_wheelhouse] | path_join }}
+
 blixard_socket: /run/blixard/api.sock
 
 # Its name in the cluster.

@@ -1,0 +1,31 @@
+---
+- name: Get the host's name
+  ansible.builtin.setup:
+    gather_subset: [min]
+  register: blixard_reached
+  ignore_unreachable: true
+
+- name: Ask the host about its cluster
+  ansible.builtin.command:
+    argv: [blixard, cluster, status, --output, json]
+  register: blixard_seen
+  changed_when: false
+  failed_when: false
+  check_mode: false
+  when: blixard_reached is reachable
+
+- name: Note its answer
+  ansible.builtin.set_fact:
+    blixard_view: "{{ blixard_own_view if blixard_seen.rc | default(1) == 0 else {} }}"
+
+- name: Stop if no other member can remove the node
+  ansible.builtin.fail:
+    msg: >-
+      Cannot remove {{ blixard_remove }}: no other host of this run is in contact with the cluster's leader.
+      Check --limit, and run "blixard cluster status" on the hosts.
+  run_once: true
+  when: blixard_removers | length == 0
+
+- name: Continue on one member that stays
+  ansible.builtin.include_tasks: remove_member.yml
+  when: inventory_hostname == blixard_removers[0].host

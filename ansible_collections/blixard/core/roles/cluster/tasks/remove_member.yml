@@ -1,0 +1,40 @@
+---
+# After "blixardd --recover" the cluster has nodes that are not members.
+- name: List the nodes
+  blixard.core.blixard_node_info:
+    transport: target
+  register: blixard_listed
+
+- name: Report that there is nothing to remove
+  ansible.builtin.debug:
+    msg: "{{ blixard_remove }} is not in the cluster (nodes: {{ blixard_names | join(', ') }})"
+  when: blixard_remove not in blixard_names
+
+- name: Empty and remove the node
+  when: blixard_remove in blixard_names
+  block:
+    # The leader does not know whether an agent is alive, so the host's own answer counts too.
+    - name: Refuse to give up the data of a live node
+      ansible.builtin.fail:
+        msg: "{{ blixard_remove }} still answers. Run again without blixard_data_lost to move its VMs."
+      when:
+        - blixard_data_lost | bool
+        - blixard_leaving.state in ['ready', 'catching_up'] or blixard_leaving.id in blixard_views | map(attribute='id')
+
+    - name: Move its data to other nodes
+      ansible.builtin.include_tasks: evacuate.yml
+      when: not blixard_data_lost | bool and blixard_leaving.state not in ['unreachable', 'joining']
+
+    - name: Remove it from the cluster
+      ansible.builtin.command:
+        argv: "{{ ['blixard', 'cluster', 'remove', '--yes', blixard_remove] + data_lost }}"
+      vars:
+        data_lost: "{{ ['--data-lost'] if blixard_data_lost | bool else [] }}"
+      changed_when: true
+
+    - name: Report the removal
+      ansible.builtin.debug:
+        msg: >-
+          {{ blixard_remove }}
+          {{ 'would be removed.' if ansible_check_mode else 'was removed. Take it out of the inventory.' }}
+      changed_when: ansible_check_mode
