@@ -1,0 +1,41 @@
+---
+# Sets up an AWX for one Blixard cluster. A second run changes nothing. See docs/awx.md.
+#   ansible-playbook awx/configure.yml -e awx_project_url=URL -e awx_image=IMAGE
+- name: Set up AWX for Blixard
+  hosts: localhost
+  gather_facts: false
+  vars:
+    ansible_python_interpreter: "{{ ansible_playbook_python }}"
+  vars_files:
+    - vars/settings.yml
+    - vars/surveys.yml
+  tasks:
+    - name: Check that the required settings are given
+      ansible.builtin.fail:
+        msg: "Not set: {{ missing | join(', ') }}. See docs/awx.md."
+      vars:
+        required:
+          awx_project_url: "{{ awx_project_url }}"
+          awx_image: "{{ awx_image }}"
+          BLIXARD_ENDPOINT: "{{ awx_cluster_endpoint }}"
+          BLIXARD_TOKEN: "{{ awx_cluster_token }}"
+          BLIXARD_CA_FILE: "{{ awx_cluster_ca_file }}"
+        missing: "{{ required | dict2items | rejectattr('value') | map(attribute='key') }}"
+      when: missing | length > 0
+
+    - name: Check that jobs can use the endpoint
+      ansible.builtin.fail:
+        msg: "AWX needs an https:// endpoint, but BLIXARD_ENDPOINT is {{ awx_cluster_endpoint }}."
+      when: "'https://' not in awx_cluster_endpoint"
+
+    - name: Set up the credentials
+      ansible.builtin.import_tasks: tasks/credentials.yml
+
+    - name: Set up the project and the inventories
+      ansible.builtin.import_tasks: tasks/project.yml
+
+    - name: Set up the job templates
+      ansible.builtin.import_tasks: tasks/job_templates.yml
+
+    - name: Set up the workflow
+      ansible.builtin.import_tasks: tasks/workflow.yml

@@ -1,0 +1,19 @@
+---
+# The variables come from the survey in ../vars/surveys.yml.
+- name: Activate a node
+  hosts: localhost
+  gather_facts: false
+  tasks:
+    - name: Let it take VMs again
+      blixard.core.blixard_node:
+        name: "{{ node_name }}"
+        state: active
+        return_vms: "{{ blixard_return | default('pinned', true) }}"
+        caller: "{{ blixard_job }}"
+      register: result
+
+    - name: Save the result as an artifact
+      ansible.builtin.set_stats:
+        data:
+          blixard_operation: "{{ result.operation }}"
+        aggregate: false

@@ -1,0 +1,3 @@
+---
+# Lets a reader of the cluster's audit log find the job.
+blixard_job: AWX job {{ awx_job_id | default('unknown') }}

@@ -1,0 +1,4 @@
+---
+collections:
+  - name: awx.awx
+    version: 24.6.1

@@ -1,0 +1,41 @@
+---
+- name: Create the job templates
+  awx.awx.job_template:
+    name: "{{ awx_prefix }}: {{ item.name }}"
+    description: "{{ item.description }}"
+    organization: "{{ awx_organization }}"
+    project: "{{ awx_prefix }}"
+    playbook: awx/playbooks/{{ item.playbook }}.yml
+    execution_environment: "{{ awx_prefix }}"
+    inventory: "{{ awx_prefix }} {{ 'nodes' if on_nodes else 'API' }}"
+    # On a node, tasks use its Unix socket and need no token.
+    credentials: ["{{ awx_prefix }} {{ 'SSH' if on_nodes else 'API' }}"]
+    allow_simultaneous: "{{ not on_nodes }}"
+    ask_limit_on_launch: "{{ on_nodes }}"
+    ask_job_type_on_launch: true
+    survey_enabled: true
+    survey_spec:
+      name: ""
+      description: ""
+      spec: "{{ awx_surveys[item.playbook] }}"
+  vars:
+    on_nodes: "{{ item.on_nodes | default(false) }}"
+  loop:
+    - name: Create a VM
+      description: Creates or changes a VM, and starts it
+      playbook: create_vm
+    - name: Share an image
+      description: Downloads an image and copies it to nodes
+      playbook: share_image
+    - name: Drain a node
+      description: Moves the running VMs of a node to other nodes
+      playbook: drain_node
+    - name: Activate a node
+      description: Lets a drained node take VMs again
+      playbook: activate_node
+    - name: Rolling migration
+      description: Upgrades and reboots the hosts in turn, while their VMs keep running
+      playbook: rolling_migration
+      on_nodes: true
+  loop_control:
+    label: "{{ item.name }}"

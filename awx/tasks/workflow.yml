@@ -1,0 +1,54 @@
+---
+- name: Set up the workflow that patches the hosts
+  vars:
+    workflow: "{{ awx_prefix }}: Patch the hosts"
+  module_defaults:
+    awx.awx.workflow_job_template_node:
+      workflow_job_template: "{{ workflow }}"
+      organization: "{{ awx_organization }}"
+      lookup_organization: "{{ awx_organization }}"
+  block:
+    - name: Create the workflow
+      awx.awx.workflow_job_template:
+        name: "{{ workflow }}"
+        description: Plans a rolling migration, waits for approval, and runs it
+        organization: "{{ awx_organization }}"
+        survey_enabled: true
+        survey_spec:
+          name: ""
+          description: ""
+          spec: "{{ awx_surveys.rolling_migration }}"
+
+    - name: Add the approval
+      awx.awx.workflow_job_template_node:
+        identifier: approve
+        approval_node:
+          name: "{{ awx_prefix }}: Approve the plan"
+          description: The job before this step lists the hosts that would reboot and the VMs that would move
+          timeout: "{{ awx_approval_timeout | int }}"
+
+    - name: Add the plan before it
+      awx.awx.workflow_job_template_node:
+        identifier: plan
+        unified_job_template: "{{ awx_prefix }}: Rolling migration"
+        job_type: check
+        success_nodes: [approve]
+
+    - name: Add the migration
+      awx.awx.workflow_job_template_node:
+        identifier: migrate
+        unified_job_template: "{{ awx_prefix }}: Rolling migration"
+
+    # A task of its own: together with approval_node, the module sends the link to a URL that does not exist.
+    - name: Put the migration after the approval
+      awx.awx.workflow_job_template_node:
+        identifier: approve
+        success_nodes: [migrate]
+
+    - name: Schedule the workflow
+      awx.awx.schedule:
+        name: "{{ workflow }}"
+        unified_job_template: "{{ workflow }}"
+        organization: "{{ awx_organization }}"
+        rrule: "{{ awx_schedule }}"
+        enabled: "{{ awx_schedule_enabled }}"

@@ -1,0 +1,161 @@
+---
+# The questions for each playbook in awx/playbooks.
+awx_surveys:
+  create_vm:
+    - variable: vm_name
+      question_name: Name
+      question_description: An existing VM of this name is changed to match the answers.
+      type: text
+      required: true
+      default: ""
+      min: 1
+      max: 63
+    - variable: vm_image
+      question_name: Image
+      question_description: NAME or NAME:VERSION.
+      type: text
+      required: true
+      default: ""
+      min: 1
+      max: 255
+    - variable: vm_vcpus
+      question_name: CPUs
+      question_description: Number of virtual CPUs.
+      type: integer
+      required: false
+      default: 1
+      min: 1
+      max: 255
+    - variable: vm_memory
+      question_name: Memory
+      question_description: With a unit, such as 512MiB or 4GiB.
+      type: text
+      required: false
+      default: 1GiB
+      min: 0
+      max: 255
+    - variable: vm_disk
+      question_name: Disk
+      question_description: Such as 20GiB. Leave empty for the size of the image.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: vm_network
+      question_name: Network
+      question_description: Leave empty for the default network.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: vm_node
+      question_name: Node
+      question_description: Leave empty to let the cluster choose.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: vm_ssh_keys
+      question_name: SSH public keys
+      question_description: One per line, for the image's default user.
+      type: textarea
+      required: false
+      default: ""
+      min: 0
+      max: 16384
+
+  share_image:
+    - variable: image_name
+      question_name: Name
+      question_description: Such as debian.
+      type: text
+      required: true
+      default: ""
+      min: 1
+      max: 255
+    - variable: image_version
+      question_name: Version
+      question_description: The content of a version never changes.
+      type: text
+      required: true
+      default: ""
+      min: 1
+      max: 255
+    - variable: image_url
+      question_name: URL
+      question_description: A node downloads it. Leave empty if the cluster has the image.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 2048
+    - variable: image_sha256
+      question_name: SHA-256
+      question_description: Checksum of the file. Required for an http:// URL.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 64
+    - variable: image_nodes
+      question_name: Nodes
+      question_description: Which nodes get a copy. Names or labels (zone=b) separated by commas, or all.
+      type: text
+      required: false
+      default: all
+      min: 0
+      max: 2048
+
+  drain_node:
+    - &node
+      variable: node_name
+      question_name: Node
+      question_description: Its name in the cluster.
+      type: text
+      required: true
+      default: ""
+      min: 1
+      max: 255
+    - variable: node_reason
+      question_name: Reason
+      question_description: Shown in the list of nodes.
+      type: text
+      required: false
+      default: maintenance
+      min: 0
+      max: 128
+    - &unmovable
+      variable: blixard_unmovable
+      question_name: VMs that cannot move
+      question_description: Refuse to start, shut them down until the node is back, or leave them on the node.
+      type: multiplechoice
+      required: false
+      default: refuse
+      choices: [refuse, shut_down, leave]
+
+  activate_node:
+    - *node
+    - &return
+      variable: blixard_return
+      question_name: VMs that move back
+      question_description: Those that were put on the node by name, all that left it, or none.
+      type: multiplechoice
+      required: false
+      default: pinned
+      choices: [pinned, all, none]
+
+  # A schedule starts this one, so no answer may be required.
+  rolling_migration:
+    - variable: blixard_at_once
+      question_name: Hosts at a time
+      question_description: The cluster keeps its majority whatever you enter.
+      type: integer
+      required: false
+      default: 1
+      min: 1
+      max: 100
+    - *unmovable
+    - *return
