@@ -1,0 +1,7 @@
+---
+sections:
+  - title: Guides
+    toctree:
+      - first_cluster
+      - day_two
+      - disaster
