@@ -9,4 +9,4 @@ html_theme = "sphinx_ansible_theme"
 html_copy_source = False
 # Generated pages refer to Ansible's own manual, which an offline build cannot resolve.
 # scripts/check-collection checks the references within the collection.
-suppress_warnings = ["ref.ref"]
+suppress_warnings = ["ref.envvar", "ref.ref"]
