@@ -43,7 +43,7 @@ class Awx(HTTPServer):
         return [
             one
             for one in self.objects.values()
-            if one["type"] in kinds and all(str(one.get(k)) == str(v) for k, v in fields.items())
+            if one["list"] in kinds and all(str(one.get(k)) == str(v) for k, v in fields.items())
         ]
 
     def one(self, kind: str, /, **fields: object) -> Json:
@@ -77,9 +77,9 @@ class Awx(HTTPServer):
                 item["unified_job_template"] = approval["id"]
                 item["related"]["unified_job_template"] = approval["url"]
                 return HTTPStatus.CREATED, approval
-            case "GET", link if (item["type"], link) in LINKS:
+            case "GET", link if (item["list"], link) in LINKS:
                 return HTTPStatus.OK, self._page([self.objects[n] for n in item.get(link, [])])
-            case "POST", link if (item["type"], link) in LINKS:
+            case "POST", link if (item["list"], link) in LINKS:
                 item.setdefault(link, []).append(request.body["id"])
                 return HTTPStatus.NO_CONTENT, None
         return HTTPStatus.NOT_FOUND, None
@@ -88,14 +88,15 @@ class Awx(HTTPServer):
         number = len(self.objects) + 1
         url = f"{PREFIX}{kind}/{number}/"
         related = {name: f"{url}{name}/" for name in ("survey_spec", "update")}
-        item = {**fields, "id": number, "type": kind, "url": url, "related": related}
+        item = {**fields, "id": number, "list": kind, "url": url, "related": related}
+        item["type"] = "inventory" if kind == "inventories" else kind.removesuffix("s")
         if kind == "projects":
             item |= {"scm_revision": "1", "summary_fields": {}}
         self.objects[number] = item
         return self._shown(item)
 
     def _shown(self, item: Json) -> Json:
-        if item["type"] != "credentials":
+        if item["list"] != "credentials":
             return item
         fields = self.objects[item["credential_type"]]["inputs"]["fields"]
         secret = {field["id"] for field in fields if field.get("secret")}

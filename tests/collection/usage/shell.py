@@ -39,5 +39,5 @@ class Shell:
             timeout=TIMEOUT_S,
             check=False,
         )
-        assert (done.returncode != 0) == fails, done.stdout
+        assert (done.returncode != 0) == fails, done.stdout[-4000:]
         return done.stdout

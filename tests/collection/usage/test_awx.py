@@ -111,6 +111,7 @@ def jobs(awx: Awx, cluster: Cluster, shell: Shell, token: str) -> Jobs:
     return Jobs(awx, shell)
 
 
+@pytest.mark.long
 def test_a_second_run_changes_nothing(awx: Awx, admin: Shell) -> None:
     before = len(awx.requests)
     assert "changed=0" in admin.run(*CONFIGURE)
@@ -165,7 +166,7 @@ def test_the_schedule_reboots_nothing_without_approval(awx: Awx) -> None:
         for one in ("plan", "approve", "migrate")
     )
     assert (plan["success_nodes"], approve["success_nodes"]) == ([approve["id"]], [migrate["id"]])
-    assert awx.objects[approve["unified_job_template"]]["type"] == "workflow_approval_templates"
+    assert awx.objects[approve["unified_job_template"]]["type"] == "workflow_approval_template"
     assert plan["job_type"] == "check"
     assert awx.objects[plan["unified_job_template"]]["ask_job_type_on_launch"]
 
@@ -201,6 +202,7 @@ async def test_jobs_share_an_image_and_create_a_vm(
     assert jobs.records_with(token) == {"command"}
 
 
+@pytest.mark.long
 async def test_a_drain_outlives_its_job_and_the_next_job_attaches(
     jobs: Jobs, cluster: Cluster, client: AsyncClient, token: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,7 @@ PATHS = """\
 """
 
 
+@pytest.mark.long
 def test_the_execution_environment_has_the_playbooks_and_needs_only_ssh(tmp_path: Path) -> None:
     installed = tmp_path / "collections"
     shell = Shell(tmp_path, ANSIBLE_COLLECTIONS_PATH=str(installed))
