@@ -83,7 +83,7 @@ async def test_the_examples_run(
     hosts.need_reboot(["node2"])
     await reader.follow(day_two)
     assert hosts.reboots == ["node2"]
-    assert (await client.image("debian", "2")).holders == NAMES
+    assert (await client.image("debian", version="2")).holders == NAMES
     assert (shell.directory / "blixard.backup").stat().st_size > 0
     assert (await running(client))["web1"] == "node3"
 
