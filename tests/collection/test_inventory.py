@@ -6,6 +6,9 @@ import json
 import sys
 from pathlib import Path
 
+import pytest
+
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import api_params
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, error, reply
 from ansible_collections.blixard.core.tests.unit.values import vm
 from tests.collection.conftest import Play
@@ -65,14 +68,18 @@ def test_an_inventory_that_cannot_be_had_says_why(
     assert "blixard: this token may not look" in ran.stderr
 
 
+def test_an_empty_endpoint_is_the_local_socket(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("BLIXARD_ENDPOINT", "")
+    params = api_params({"endpoint": [""], "timeout": 1, "retries": 0})
+    assert params["endpoint"] == ["unix:///run/blixard/api.sock"]
+
+
 def test_empty_variables_are_unset(
     tls_api: tuple[ApiServer, str], play: Play, tmp_path: Path
 ) -> None:
     source = tmp_path / "blixard.yml"
     source.write_text("plugin: blixard.core.blixard\nretries: 0\n")
     nothing = {"BLIXARD_TOKEN": "", "BLIXARD_CA_FILE": "", "BLIXARD_CALLER": ""}
-    ran = play([], "-i", str(source), BLIXARD_ENDPOINT="", **nothing)
-    assert "blixard: endpoint: " not in ran.stderr
     server, _ = tls_api
     ran = play([], "-i", str(source), BLIXARD_ENDPOINT=server.endpoint, **nothing)
     assert "give the cluster's CA with ca_file" in ran.stderr, "the system's CAs were asked"
