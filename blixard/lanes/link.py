@@ -66,9 +66,14 @@ class SocketLink:
         with self._sending:
             self._check_open()
             begun = time.monotonic()
+            corked = self._is_tcp and len(body) > _RECORD_BYTES
+            if corked:
+                self._cork(True)
             self._send_all(_LENGTHS.pack(len(header), len(body)) + header)
             if body:
                 self._send_all(body)
+            if corked:
+                self._cork(False)
             sent = self._sent
             self._sent = Taken(sent.bytes + len(body), sent.seconds + time.monotonic() - begun)
 
@@ -124,6 +129,11 @@ class SocketLink:
         """
         if self._is_tcp:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
+
+    def _cork(self, on: bool) -> None:
+        """Have TLS records leave together, and not each in a packet of its own (tcp(7))."""
+        with suppress(OSError):  # it has ended, as is seen when it is written
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, on)
 
     def _send_all(
         self, data: bytes | bytearray | memoryview, wait_seconds: float | None = None

@@ -39,6 +39,7 @@ def carry(local: socket.socket, link: Link, count: Count) -> None:
     An empty frame says that this side writes no more, as `shutdown` does on a socket. Who calls
     closes both.
     """
+    local.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * PIECE_BYTES)
     outward = threading.Thread(target=_send, args=(local, link, count), name="outward", daemon=True)
     outward.start()
     if not _receive(local, link, count):
