@@ -170,7 +170,8 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params
 from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import beside, templated
 
-NODES_GROUP, VMS_GROUP = "blixard", "blixard_vms"
+NODES_GROUP = "blixard"
+VMS_GROUP = "blixard_vms"
 FILE_CACHES = ("jsonfile", "yaml", "pickle")
 """Cache plugins whose `cache_connection` is a directory."""
 

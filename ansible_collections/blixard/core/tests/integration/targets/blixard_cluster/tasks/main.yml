@@ -4,7 +4,7 @@
     group/blixard.core.all: "{{ blixard_connection }}"
   block:
     - name: Note the settings
-      blixard.core.cluster_info:
+      blixard.core.cluster_info: # noqa: fqcn[canonical]
       register: before
 
     - name: Plan to change them
@@ -43,6 +43,6 @@
 
   always:
     - name: Restore the settings
-      blixard.core.cluster:
+      blixard.core.cluster: # noqa: fqcn[canonical]
         placement: "{{ before.placement }}"
         images: "{{ before.images }}"

@@ -10,7 +10,7 @@
       register: one
 
     - name: List those of an unknown node
-      blixard.core.network_info:
+      blixard.core.network_info: # noqa: fqcn[canonical]
         node: no-such-node
       register: nothing
 

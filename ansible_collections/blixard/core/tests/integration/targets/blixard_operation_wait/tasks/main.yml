@@ -4,7 +4,7 @@
     group/blixard.core.all: "{{ blixard_connection }}"
   block:
     - name: Wait for an operation that is only planned
-      blixard.core.operation_wait:
+      blixard.core.operation_wait: # noqa: fqcn[canonical]
         id: ""
       check_mode: true
       register: planned

@@ -32,6 +32,6 @@
 
   always:
     - name: Remove it
-      blixard.core.policy:
+      blixard.core.policy: # noqa: fqcn[canonical]
         name: "itest-{{ nonce }}"
         state: absent

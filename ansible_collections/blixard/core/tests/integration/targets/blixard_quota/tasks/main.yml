@@ -32,6 +32,6 @@
 
   always:
     - name: Remove it
-      blixard.core.quota:
+      blixard.core.quota: # noqa: fqcn[canonical]
         tenant: "itest-{{ nonce }}"
         state: absent

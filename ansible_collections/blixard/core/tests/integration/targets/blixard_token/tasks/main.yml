@@ -45,6 +45,6 @@
 
   always:
     - name: Revoke it
-      blixard.core.token:
+      blixard.core.token: # noqa: fqcn[canonical]
         name: "itest-{{ nonce }}"
         state: absent

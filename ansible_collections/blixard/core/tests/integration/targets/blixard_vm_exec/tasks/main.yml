@@ -32,7 +32,7 @@
       register: again
 
     - name: Skip a program
-      blixard.core.vm_exec:
+      blixard.core.vm_exec: # noqa: fqcn[canonical]
         name: "itest-guest-{{ nonce }}"
         argv: [rm, /tmp/missing]
         removes: /tmp/missing
@@ -73,7 +73,7 @@
       register: seen
 
     - name: Fetch it
-      blixard.core.vm_copy:
+      blixard.core.vm_copy: # noqa: fqcn[canonical]
         name: "itest-guest-{{ nonce }}"
         direction: from_vm
         src: /tmp/a copy

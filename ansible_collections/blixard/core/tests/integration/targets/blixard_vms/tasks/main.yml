@@ -26,7 +26,7 @@
       register: again
 
     - name: List only one
-      blixard.core.vms:
+      blixard.core.vms: # noqa: fqcn[canonical]
         selector: {itest: "{{ nonce }}"}
         purge: true
         vms:
