@@ -104,6 +104,7 @@ def test_a_table_has_a_line_for_each_host():
         {"host": "node2", "result": "lost", "message": "it did not answer any more"},
     ]
     assert table(outcomes).splitlines() == [
+        "1 of 2 hosts rebooted",
         "HOST   RESULT  PACKAGES  VMS AWAY   REBOOT  VMS BACK  WHY",
         "node1  done    1         1 in 41 s  2 min   -         a new kernel",
         "node2  lost    -         -          -       -         -",
