@@ -24,7 +24,7 @@ def stand() -> Iterator[Stand]:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="entering the hosts needs root")
 @pytest.mark.slow
-@pytest.mark.timeout(1500)  # the base that hosts are made from takes minutes once
+@pytest.mark.timeout(3600)  # the base that hosts are made from takes minutes once
 @pytest.mark.parametrize("cell", SAMPLE, ids=str)
 def test_a_vm_runs_once_whatever_fails(stand: Stand, cell: Cell) -> None:
     attempt(stand, stand.make_vm(), cell)
