@@ -131,6 +131,8 @@ def test_modules_actions_and_names_come_in_pairs() -> None:
 def test_a_roles_defaults_are_those_that_its_reference_has(role: str) -> None:
     directory = COLLECTION / "roles" / role
     specs = yaml.safe_load((directory / "meta" / "argument_specs.yml").read_text())
-    options = specs["argument_specs"]["main"]["options"]
-    said = {name: option["default"] for name, option in options.items() if "default" in option}
+    options = [
+        one for entry in specs["argument_specs"].values() for one in entry["options"].items()
+    ]
+    said = {name: option["default"] for name, option in options if "default" in option}
     assert said == yaml.safe_load((directory / "defaults" / "main.yml").read_text())

@@ -12,7 +12,6 @@ import zipfile
 from pathlib import Path
 
 import pytest
-import yaml
 
 from tests.support.daemon import ROOT, DaemonProcess
 
@@ -23,14 +22,6 @@ SETTINGS = {
     "images": {"import_dirs": ["/srv/a", "/srv/b"], "scrub_interval_hours": 0},
     "p2p": {"enable_image_sharing": False},
 }
-
-
-@pytest.mark.parametrize("role", ["node", "cluster"])
-def test_what_is_documented_are_the_defaults(role: str) -> None:
-    specs = yaml.safe_load((ROLES / role / "meta" / "argument_specs.yml").read_text())
-    options = specs["argument_specs"]["main"]["options"]
-    documented = {name: one["default"] for name, one in options.items() if "default" in one}
-    assert yaml.safe_load((ROLES / role / "defaults" / "main.yml").read_text()) == documented
 
 
 @pytest.mark.programs
