@@ -7,7 +7,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
 from tests.faults.host import LibvirtHost, libvirt_host
@@ -146,7 +146,10 @@ LibvirtBackend.__init__.__kwdefaults__["call_timeout_seconds"] = 3
 
 @contextmanager
 def _private() -> Iterator[tuple[LibvirtHost, Place, Vm]]:
-    with libvirt_host() as host, place(libvirt=host.uri, prelude=_IMPATIENT) as here:
+    with libvirt_host() as host, ExitStack() as stack:
+        # A new libvirtd first asks QEMU what it can do, for longer than this daemon waits.
+        host.inside("virsh", "--connect", "qemu:///system", "capabilities")
+        here = stack.enter_context(place(libvirt=host.uri, prelude=_IMPATIENT))
         here.image(data=DISK)
         try:
             yield host, here, here.vm(start=True)
