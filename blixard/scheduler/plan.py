@@ -38,6 +38,8 @@ def plan(state: ClusterState, wish: Wish) -> Plan:
         return _created(state, wish)
     else:
         planned = vms.change(state, record, wish)
+    if planned.body is None:
+        return planned
     _let_copies_finish(state, planned.body)
     if reason := why_refused(state, planned.body):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")

@@ -125,7 +125,7 @@ def given_fields(spec: VmSpec, mask: tuple[str, ...]) -> frozenset[str]:
     """The fields that count: those in the mask or, without one, those that are not empty."""
     if mask:
         return frozenset(mask)
-    return frozenset(field.name for field in differing(_EMPTY, spec)) - {"name"}
+    return frozenset([field.name for field in differing(_EMPTY, spec) if field.name != "name"])
 
 
 def delete(record: VmRecord | None, wish: Wish) -> Plan:
@@ -163,7 +163,7 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
     new_owner = wish.give_to if wish.give_to != owner else ""
     tied = media(state, merged, record, node=record.node, tenant=new_owner or owner)
     spec = tied.spec
-    changed = differing(record.spec, spec)
+    changed = [] if spec == record.spec else differing(record.spec, spec)
     other_data = "user_data" in wish.given and wish.user_data != record.user_data_fingerprint
     if other_data:
         if reason := why_not_yet(state, c.USER_DATA_LEVEL):
@@ -186,8 +186,9 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
         )
     if reason := why_not_other_disks(record, spec):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.disks")
-    spec_checks.check_known_to_all(state, spec)
-    spec_checks.check_limits(spec, wish.given)
+    if changed:
+        spec_checks.check_known_to_all(state, spec)
+        spec_checks.check_limits(spec, wish.given)
     spec_checks.check_fits(state.nodes[record.node], spec)
     nics.check(state, state.nodes[record.node], record, spec.nics)
     order = _order(record, wish)

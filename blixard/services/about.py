@@ -86,7 +86,7 @@ def of(record: Record) -> Resource:
 
 def labels_of(labels: Mapping[str, str]) -> tuple[str, ...]:
     """Labels as policies see them."""
-    return tuple(sorted(f"{key}={value}" for key, value in labels.items())) if labels else ()
+    return tuple(sorted(map("=".join, labels.items()))) if labels else ()
 
 
 def _labels(request: Any) -> tuple[str, ...]:
@@ -149,7 +149,7 @@ def _source(state: ClusterState, request: Any) -> VmRecord | None:
 def _attached(state: ClusterState, request: Any, record: Record | None) -> tuple[Resource, ...]:
     """The volumes that a VM is to be given, of those that are there."""
     spec = getattr(request, "spec", None)
-    if not isinstance(spec, VmSpec):
+    if not isinstance(spec, VmSpec) or not spec.disks:
         return ()
     has = {disk.volume for disk in record.spec.disks} if isinstance(record, VmRecord) else set()
     named = {disk.volume: state.volumes.get(disk.volume) for disk in spec.disks}

@@ -27,6 +27,7 @@ from blixard.state.cordons import why_off
 from blixard.state.plans import node_state
 from blixard.state.silence import silent_since, why_unknown
 
+_ANYWHERE = PlacementSpec()
 _DECLARED = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
 
 
@@ -106,7 +107,7 @@ def vm_text(declared: Declared | None) -> str:
     shown: dict[str, Any] = dict(zip(BY_NAME, values(spec), strict=True))
     shown["user_data"] = f"hmac-sha256:{fingerprint}" if fingerprint else ""
     shown["labels"] = tuple(sorted(spec.labels.items()))
-    shown["placement"] = _said(spec.placement)
+    shown["placement"] = () if spec.placement == _ANYWHERE else _said(spec.placement)
     if tenant:
         shown["tenant"] = tenant
     if home:

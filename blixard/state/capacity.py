@@ -70,7 +70,9 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     :raises Refused: CONFLICT where that is so, and RESOURCE_EXHAUSTED for any other command that
         takes more of a node than there is.
     """
-    placed = isinstance(body, c.CreateVm | c.ImportVm | c.BeginMigration)
+    placed = isinstance(body, (c.CreateVm, c.ImportVm, c.BeginMigration))
+    if not placed and after.loads is before.loads:
+        return
     code = Code.CONFLICT if placed else Code.RESOURCE_EXHAUSTED
     again = isinstance(body, c.ChangeVm) and body.again is True
     if before.placement_rules.enforced and not again:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import NamedTuple, TypeAlias
 
 from msgspec import UNSET
@@ -42,6 +43,11 @@ Loads: TypeAlias = "HashTrieMap[str, Load]"
 NOTHING = Load()
 _S = VmState
 _OFF = frozenset({_S.CREATING, _S.STOPPED, _S.FAILED, _S.DELETING})
+_DECIDING = attrgetter(
+    "node", "home", "moving", "power", "deleting", "settled", "report", "reverting_to",
+    "kept_snapshots", "spec.vcpus", "spec.memory_mib",
+)  # fmt: skip
+"""All that `held` reads of a VM."""
 
 
 def is_on(vm: VmRecord, operations: Operations) -> bool:
@@ -75,6 +81,11 @@ def held(vm: VmRecord, operations: Operations) -> dict[str, Load]:
     for node in waits:
         found[node] = found[node]._replace(awaited=HashTrieSet([vm.uuid]))
     return found
+
+
+def is_unchanged(old: VmRecord, new: VmRecord) -> bool:
+    """Whether `held` surely says the same of both. Most changes are such, and this costs less."""
+    return bool(_DECIDING(old) == _DECIDING(new))
 
 
 def _there(vm: VmRecord, *, on: bool) -> Load:

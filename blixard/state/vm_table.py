@@ -20,12 +20,13 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         return _added(state, vm)
     if vm.state is not old.state:
         vm = replace(vm, since_ms=state.clock_ms)
-    had, has = loads.held(old, state.operations), loads.held(vm, state.operations)
     changed: dict[str, object] = {
         "vms": state.vms.insert(vm.uuid, vm),
-        **_loads(state, had, has),
         "groups": groups.moved(state.groups, old, vm, state.operations),
     }
+    if not loads.is_unchanged(old, vm):
+        had, has = loads.held(old, state.operations), loads.held(vm, state.operations)
+        changed |= _loads(state, had, has)
     if vm.name != old.name:
         changed["vm_names"] = state.vm_names.remove(old.name).insert(vm.name, vm.uuid)
     if vm.node != old.node:

@@ -92,9 +92,10 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
             f"{body.disk_bytes} bytes are fewer than the disk of {vm.name} has: it only grows",
             field="spec.disk_mib",
         )
-    if command.level >= macs.UNIQUE_LEVEL:
+    other_nics = body.spec.nics != vm.spec.nics
+    if other_nics and command.level >= macs.UNIQUE_LEVEL:
         macs.check(state.macs, vm.uuid, vm.spec.nics, body.spec.nics)
-    if command.level >= c.ADDRESSES_LEVEL:
+    if other_nics and command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
     if reason := why_not_other_disks(vm, body.spec):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
@@ -107,7 +108,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
         disk_bytes=body.disk_bytes or vm.disk_bytes,
         cdrom_sha256=_disc(vm, body),
     )
-    if command.level >= c.IMAGE_NAMES_LEVEL:
+    if body.spec.cdrom != vm.spec.cdrom and command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_named(state, vm, changed)
     if body.user_data is not UNSET:
         changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))
