@@ -23,8 +23,9 @@ if _rich is None:
 
 Level = Literal["debug", "info", "warning", "error"]
 
-# One line a request, or a frame: only worth it when somebody debugs.
-_CHATTY = ("aiohttp.access", "asyncio", "grpc", "hpack")
+# One line a request, or a frame: only worth it when somebody debugs. Not hpack, which would then
+# log tokens: the HTTP/2 session keeps it quiet.
+_CHATTY = ("aiohttp.access", "asyncio", "grpc")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _RESERVED = ("_record", "_from_structlog")
 

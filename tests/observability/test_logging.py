@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import io
 import json
 import logging
@@ -116,3 +117,9 @@ def test_a_second_configuration_replaces_the_first(stream: io.StringIO) -> None:
     structlog.get_logger("blixard").info("once")
     assert stream.getvalue() == ""
     assert [event["event"] for event in lines(second)] == ["once"]
+
+
+def test_debugging_does_not_wake_the_logger_that_tells_tokens(stream: io.StringIO) -> None:
+    importlib.import_module("blixard.transport.grpc.http2.session")
+    configure("debug", "json", stream=stream)
+    assert not logging.getLogger("hpack.hpack").isEnabledFor(logging.DEBUG)
