@@ -10,7 +10,7 @@ import typer
 from blixard.cli.member_views import members_details
 from blixard.cli.options import command
 from blixard.cli.session import Session
-from blixard.cli.values import seconds, text_file
+from blixard.cli.values import host_and_port, seconds, text_file
 from blixard.model.errors import BlixardError, Code
 
 LOOK_SECONDS = 0.5
@@ -55,7 +55,9 @@ async def join(
     Run it on the new host. Its daemon must have no VMs, volumes and images, and be alone; it
     starts anew. Its API tokens end: those of the cluster count from then on.
     """
-    made = await session.client.enter_cluster(addresses, enrolment.strip())
+    made = await session.client.enter_cluster(
+        list(map(host_and_port, addresses)), enrolment.strip()
+    )
     session.note(f"{made.name} joins cluster {made.cluster_id}; its daemon starts anew")
     try:
         async with asyncio.timeout(timeout or WAIT_SECONDS):

@@ -8,7 +8,7 @@ import typer
 from msgspec.structs import replace
 
 from blixard.cli.completion import image_references, volume_names
-from blixard.cli.values import mapping, size_mib, text_file
+from blixard.cli.values import mapping, seconds, size_mib, text_file
 from blixard.model.placement import PlacementSpec
 from blixard.model.sizes import format_mib
 from blixard.model.validate import vm_spec
@@ -120,7 +120,10 @@ StartOrder = Annotated[
 StartDelay = Annotated[
     int | None,
     typer.Option(
-        "--autostart-delay", metavar="SECONDS", help=field_help("autostart_delay_seconds")
+        "--autostart-delay",
+        parser=seconds,
+        metavar="TIME",
+        help=field_help("autostart_delay_seconds"),
     ),
 ]
 

@@ -19,6 +19,7 @@ from blixard.cli import (
     cluster,
     cluster_join,
     console,
+    encodings,
     failures,
     image,
     members,
@@ -83,8 +84,12 @@ def build() -> Any:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line and return the exit code."""
+    encodings.be_lenient()
     try:
         return _run(arguments)
+    except UnicodeEncodeError as error:
+        _complain(encodings.not_text(error), "")
+        return failures.USAGE
     except OutputLost as lost:
         # What is still buffered goes nowhere, so that the interpreter does not try again to
         # write it at exit, and complain.
@@ -101,7 +106,7 @@ def _run(arguments: Sequence[str] | None) -> int:
     try:
         code = build().main(args=arguments, prog_name="blixard", standalone_mode=False)
     except Failed as failed:
-        _complain(str(failed), failed.hint)
+        _complain(encodings.not_text(failed) or str(failed), failed.hint)
         return failed.code
     except SomeFailed as some:
         for message, hint in some.messages():

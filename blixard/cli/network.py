@@ -12,6 +12,7 @@ from blixard.cli.fields import field_help
 from blixard.cli.options import command
 from blixard.cli.session import Session
 from blixard.cli.tables import table
+from blixard.model import spelling
 from blixard.model.base import Value
 from blixard.model.cluster import Node
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, NicSpec
@@ -36,12 +37,12 @@ def nic(text: str) -> NicSpec:
     """
     found = NicSpec()
     for part in filter(None, text.split(",")):
-        key, equals, value = part.partition("=")
+        key, equals, value = (word.strip() for word in part.partition("="))
         if not equals or key not in NicSpec.__struct_fields__:
             raise typer.BadParameter(
                 f"{text!r}: write network=NAME,mac=MAC,address=ADDRESS, or some of them"
             )
-        found = replace(found, **{key: value})
+        found = replace(found, **{key: spelling.mac(value) if key == "mac" else value})
     return found
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import fields
 from functools import wraps
@@ -11,6 +12,7 @@ from typing import Annotated, Any, Concatenate, ParamSpec
 import typer
 
 import blixard
+from blixard.cli import pairs
 from blixard.cli.confirm import confirm
 from blixard.cli.performing import perform
 from blixard.cli.session import Session
@@ -60,7 +62,10 @@ def command(
             if asks:
                 yes = given.pop("yes") or not given.get(asks_with, True)
                 confirm(_question(asks, given), yes=yes)
-            perform(Settings(**shared).over(general), body, given)
+            settings = Settings(**shared).over(general)
+            for warning in () if settings.quiet else pairs.warnings(given):
+                sys.stderr.write(f"blixard: warning: {warning}\n")
+            perform(settings, body, pairs.with_labels(given))
 
         run.__signature__ = _signature(body, asks=bool(asks))  # type: ignore[attr-defined]
         app.command(name)(run)
@@ -116,6 +121,9 @@ def _signature(body: Callable[..., object], *, asks: bool) -> inspect.Signature:
     """The signature of `body` with a Context for its Session, and the shared options."""
     signature = inspect.signature(body, eval_str=True)
     own = list(signature.parameters.values())[1:]
+    if pairs.LABEL in signature.parameters:
+        at = list(signature.parameters).index(pairs.LABEL)
+        own.insert(at, own[at - 1].replace(name=pairs.LABELS, annotation=pairs.Labels))
     extra = [_YES] if asks else []
     context = inspect.Parameter("ctx", _POSITIONAL, annotation=typer.Context)
     return signature.replace(parameters=[context, *own, *extra, *_SHARED], return_annotation=None)

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from blixard.aiokit.tasks import spawn
+from blixard.cli.encodings import is_unicode
 from blixard.model.errors import BlixardError
 from blixard.model.sizes import format_bytes
 
@@ -51,7 +52,8 @@ class _Spinner:
         from rich.console import Console  # noqa: PLC0415 - most commands never need it
         from rich.markup import escape  # noqa: PLC0415
 
-        status = Console(stderr=True).status(escape(self._text))
+        shape = "dots" if is_unicode(sys.stderr) else "line"
+        status = Console(stderr=True).status(escape(self._text), spinner=shape)
         status.start()
         self._stop = status.stop
         if self._ask is not None:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import sys
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from blixard.cli.encodings import is_unicode
 from blixard.cli.settings import Output, Settings
 
 if TYPE_CHECKING:
     from blixard.client.aio import AsyncClient
+
+_NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
 
 
 class Session:
@@ -39,7 +44,7 @@ class Session:
 
         return AsyncClient(
             self.settings.endpoint or DEFAULT_ENDPOINT,
-            token=self.settings.token or "",
+            token=(self.settings.token or "").strip(),  # the CR of a file of variables
             ca_file=self.settings.ca_file or "",
             caller=os.environ.get("BLIXARD_CALLER", ""),
             cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
@@ -98,13 +103,18 @@ class Session:
 
 
 def dump(value: object, output: Output | None) -> str:
-    """A value as JSON or YAML text, in the API's own form."""
+    """A value as JSON or YAML text, in the API's own form.
+
+    Both are UTF-8 to their readers: for another encoding they have escapes, and are ASCII.
+    """
     import msgspec  # noqa: PLC0415 - only where something is written
 
+    unicode = is_unicode(sys.stdout)
     if output is Output.YAML:
         import yaml  # noqa: PLC0415
 
         plain = msgspec.to_builtins(value)
-        text: str = yaml.safe_dump(plain, sort_keys=False, allow_unicode=True)
+        text: str = yaml.safe_dump(plain, sort_keys=False, allow_unicode=unicode)
         return text
-    return msgspec.json.format(msgspec.json.encode(value), indent=2).decode() + "\n"
+    text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode() + "\n"
+    return text if unicode else _NOT_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text)

@@ -5,12 +5,16 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import TextIO, TypeVar
+from weakref import WeakSet
 
 import typer
 
+from blixard.config.text_files import TooLarge, read_stream, read_text
+from blixard.model import spelling
 from blixard.model.durations import parse_seconds
 from blixard.model.errors import BlixardError
+from blixard.model.saved_text import NotText
 from blixard.model.sizes import parse_mib
 from blixard.model.vm import DiskSpec
 
@@ -19,10 +23,18 @@ T = TypeVar("T")
 MEMBER_PORT = 7002
 """Where members reach each other unless cluster.bind_address says otherwise."""
 
+_read: WeakSet[TextIO] = WeakSet()
+"""Standard input, once an option has read it: a second one would get an empty text."""
+
 
 def size_mib(text: str) -> int:
     """A size option, in MiB. :raises typer.BadParameter: for anything else."""
     return _refusing(parse_mib, text)
+
+
+def mib_per_second(text: str) -> int:
+    """A rate option, in MiB a second. :raises typer.BadParameter: for anything else."""
+    return _refusing(spelling.rate, text)
 
 
 def seconds(text: str) -> int:
@@ -36,15 +48,22 @@ def text_file(path: str) -> str:
     It is read while arguments are parsed, before an event loop would keep Ctrl-C from a read
     that blocks.
 
-    :raises typer.BadParameter: where it cannot be read or is not UTF-8.
+    :raises typer.BadParameter: where it cannot be read, is too large or is no text.
     """
+    name = "standard input" if path == "-" else path
     try:
-        data = sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes()
-        return data.decode("utf-8")
+        return _standard_input() if path == "-" else read_text(Path(path))
     except OSError as error:
-        raise typer.BadParameter(f"{path}: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise typer.BadParameter(f"{path}: not UTF-8 text") from error
+        raise typer.BadParameter(f"{name}: {error.strerror}") from error
+    except (NotText, TooLarge) as error:
+        raise typer.BadParameter(f"{name}: {error}") from error
+
+
+def _standard_input() -> str:
+    if sys.stdin in _read:
+        raise typer.BadParameter("another option has read standard input: name a file")
+    _read.add(sys.stdin)
+    return read_stream(sys.stdin.buffer)
 
 
 def mapping(items: Sequence[str] | None, option: str) -> dict[str, str]:
@@ -60,10 +79,14 @@ def mapping(items: Sequence[str] | None, option: str) -> dict[str, str]:
     return found
 
 
+def host_and_port(place: str) -> str:
+    """HOST:PORT, IPv6 in brackets. :raises typer.BadParameter: where it could be two things."""
+    return _refusing(spelling.bracketed, place)
+
+
 def with_port(place: str, known: str) -> str:
     """An address with a port: that of the address known so far, where it has none of its own."""
-    bare = place.count(":") > 1 and "[" not in place  # an IPv6 address
-    host = f"[{place}]" if bare else place
+    host = host_and_port(place)
     if host.endswith("]") or ":" not in host:
         return f"{host}:{known.rpartition(':')[2] or MEMBER_PORT}"
     return host
@@ -75,13 +98,13 @@ def disks(items: Sequence[str] | None) -> tuple[DiskSpec, ...]:
 
 
 def _disk(item: str) -> DiskSpec:
-    name, *rest = item.split(",")
+    name, *rest = (word.strip() for word in item.split(","))
     size, read_only = 0, False
     for word in rest:
         key, equals, value = word.partition("=")
-        if key == "size" and equals:
+        if key.strip().lower() == "size" and equals:
             size = size_mib(value)
-        elif word == "read-only":
+        elif word.lower() in {"read-only", "read_only", "readonly", "ro"}:
             read_only = True
         else:
             raise typer.BadParameter(
@@ -106,3 +129,5 @@ def _refusing(parse: Callable[[str], T], text: str) -> T:
         return parse(text)
     except BlixardError as error:
         raise typer.BadParameter(error.message) from error
+    except spelling.SpellingError as error:
+        raise typer.BadParameter(str(error)) from error

@@ -13,7 +13,7 @@ from blixard.cli.operation_views import begun_line, outcome, plan_lines
 from blixard.cli.options import command
 from blixard.cli.session import Session
 from blixard.cli.several import raise_for, side_by_side
-from blixard.cli.values import seconds, size_mib
+from blixard.cli.values import mib_per_second, seconds
 from blixard.cli.vm_power import Names
 from blixard.model.operation import Operation
 
@@ -46,7 +46,7 @@ def add_to(app: typer.Typer) -> None:
             int | None,
             typer.Option(
                 "--limit",
-                parser=size_mib,
+                parser=mib_per_second,
                 metavar="SIZE",
                 help="Take no more of the network a second, as 100MiB.",
             ),

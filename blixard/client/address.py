@@ -24,6 +24,7 @@ __all__ = [
     "tls_context",
 ]
 
+CA_BYTES_MAX = 16 << 20
 ENVIRONMENT = {
     "endpoint": "BLIXARD_ENDPOINT",
     "token": "BLIXARD_TOKEN",
@@ -92,6 +93,8 @@ def tls_context(credentials: Credentials) -> ssl.SSLContext:
     :raises BlixardError: INVALID_ARGUMENT where the CA file cannot be read or holds none.
     """
     try:
+        if credentials.ca_file and Path(credentials.ca_file).stat().st_size > CA_BYTES_MAX:
+            raise invalid("ca_file", f"{credentials.ca_file}: too large for certificates")
         context = ssl.create_default_context(cafile=credentials.ca_file or None)
     except (OSError, ssl.SSLError) as error:
         raise _no_ca(credentials.ca_file, error) from error

@@ -12,25 +12,39 @@ from ipaddress import ip_interface
 
 import yaml
 
+from blixard.cloud_init import misread
 from blixard.cloud_init.outline import NoYaml, entries, items, line, root, value
+from blixard.model import spelling
+from blixard.model.saved_text import unmarked, with_line_feeds
 
 _INTERFACES = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
 _WANTED = "cloud-init wants YAML of version 1 or 2 here, and ignores all of it"
 _METRIC = 100
+_MAC_KEYS = ("macaddress", "mac_address")
+_KEYS = (
+    *_MAC_KEYS,
+    *("address", "addresses", "bonds", "bridges", "config", "dhcp4", "dhcp6", "dns_nameservers"),
+    *("ethernets", "gateway", "gateway4", "gateway6", "interfaces", "match", "mtu", "name"),
+    *("nameservers", "netmask", "network", "routes", "search", "set-name", "subnets", "to"),
+    *("type", "version", "via", "vlans"),
+)
 
 
 def problems(text: str) -> tuple[str, ...]:
-    """Why a guest ignores a network-config, with the line; empty where it does not."""
+    """Why a guest ignores or misreads a network-config, with the line; empty where it does not."""
     if not text.strip() or text.lstrip().startswith("## template:"):
         return ()
-    if text.startswith("\ufeff"):
-        text = text[1:]
+    text = with_line_feeds(unmarked(text))
     try:
         top = root(text)
     except NoYaml as error:
         return _interfaces(text) or (f"{error}; cloud-init ignores all of it",)
     if top is None:
         return ()
+    return misread.first_few((*_ignored(text, top), *misread.lookalikes(top), *_misspelled(top)))
+
+
+def _ignored(text: str, top: yaml.Node) -> tuple[str, ...]:
     if not isinstance(top, yaml.MappingNode):
         return _interfaces(text) or (f"line {line(top)}: {_WANTED}",)
     config = value(top, "network") or top
@@ -41,9 +55,25 @@ def problems(text: str) -> tuple[str, ...]:
         return (f"line {line(config)}: its version is missing; {_WANTED}",)
     if not (_is(version, "1") or _is(version, "2")):
         return (f"line {line(version)}: {_WANTED}",)
+    if not version.tag.endswith(":int"):
+        return (f"line {line(version)}: the version stands in quotes; {_WANTED}",)
     if _is(version, "1") and not isinstance(value(config, "config"), yaml.SequenceNode):
         return (f"line {line(config)}: version 1 has a list under config; {_WANTED}",)
     return ()
+
+
+def _misspelled(top: yaml.Node) -> Iterator[str]:
+    pairs = [pair for node in misread.nodes(top) for pair in entries(node)]
+    yield from misread.capitals((key for key, _ in pairs), _KEYS)
+    for key, mac in pairs:
+        if key.value not in _MAC_KEYS or not isinstance(mac, yaml.ScalarNode):
+            continue
+        # Pairs of digits below 60 are a number to YAML.
+        if mac.tag.endswith(":int") or spelling.mac(mac.value) != mac.value:
+            yield (
+                f"line {line(mac)}: cloud-init wants a MAC address in quotes, in lower case and "
+                f'with colons: "{spelling.mac(mac.value)[:17]}"'
+            )
 
 
 def _interfaces(text: str) -> tuple[str, ...]:

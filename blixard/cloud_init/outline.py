@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import yaml
 
+from blixard.model.saved_text import DASHES, INVISIBLE, SPACES, lookalike
+
 _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # the one in C is thirty times faster
 _DEEP = "too many levels"
+# In an indent, for an item's dash, or after that or a key's colon.
+_ODD = re.compile(rf" *(?:(?:- +)?[\w-]+:|-)?([{SPACES}{INVISIBLE}]|[{DASHES}](?= ))")
 _PLAIN = {
     "found character that cannot start any token": "a character that can begin nothing in YAML",
     "could not find expected ':'": "a key without its colon",
@@ -95,6 +100,10 @@ def _explained(text: str, error: yaml.MarkedYAMLError) -> NoYaml:
     written = lines[min(at, len(lines) - 1)]
     if "\t" in written[: len(written) - len(written.lstrip())]:
         return NoYaml(at + 1, "a tab in its indent: YAML wants spaces there")
+    # YAML stumbles over what follows from those, often lines later.
+    for number, earlier in enumerate(lines[: at + 1], 1):
+        if odd := _ODD.match(earlier):
+            return NoYaml(number, f"it has {lookalike(odd[1])}")
     problem = str(error.problem or "it is no YAML")
     if problem in _OPEN and error.context_mark is not None:
         began = error.context_mark.line + 1

@@ -8,51 +8,94 @@ meant for cloud-init is judged. Source: https://docs.cloud-init.io/en/latest/exp
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from email import message_from_string
 
 import yaml
 
-from blixard.cloud_init.outline import NoYaml, entries, line, root
+from blixard.cloud_init import misread
+from blixard.cloud_init.first_boot import ARCHIVE, HEADER, PART_NAME, is_mime, kind_of
+from blixard.cloud_init.outline import NoYaml, entries, items, line, root, value
+from blixard.model.saved_text import with_line_feeds
 
-HEADER = "#cloud-config"
-_ARCHIVE = "#cloud-config-archive"
-_PATCH = "#cloud-config-jsonp"
-_MARK = "\ufeff"  # what editors on Windows put before a text: the first line is another one by it
-_OTHERS = ("#!", "#include", "#part-handler", "#cloud-boothook", "#upstart-job", "## template:")
-_MIME_WITHIN = 4096
-# `# cloud-config`, `#cloud_config`, or the right one further down.
-_MEANT = re.compile(r"^[ \t]*#+[ \t]*cloud[-_ ]?config[ \t]*$", re.IGNORECASE | re.MULTILINE)
-# Keys of cloud-config that no other format for user-data has at its top.
-_KEYS = re.compile(
-    r"^(apt|bootcmd|ca_certs|chpasswd|disable_root|disk_setup|final_message|fs_setup|growpart|mounts"
-    r"|ntp|package_reboot_if_required|package_update|package_upgrade|packages|password|phone_home"
-    r"|power_state|preserve_hostname|resize_rootfs|runcmd|snap|ssh_authorized_keys|ssh_import_id"
-    r"|ssh_keys|ssh_pwauth|swap|timezone|users|write_files|yum_repos)[ \t]*:",
-    re.MULTILINE,
+# `# cloud-config`, `#cloud_config`, one with another dash, or the right one further down.
+_MEANT = re.compile(
+    r"^[^\w#\n]*#+[^\w#\n]*cloud[^\w\n]?_?config[^\S\n]*$", re.IGNORECASE | re.MULTILINE
 )
+_OWN = (
+    *("apt", "bootcmd", "ca_certs", "chpasswd", "disable_root", "disk_setup", "final_message"),
+    *("fs_setup", "growpart", "mounts", "ntp", "package_reboot_if_required", "package_update"),
+    *("package_upgrade", "packages", "password", "phone_home", "power_state", "preserve_hostname"),
+    *("resize_rootfs", "runcmd", "snap", "ssh_authorized_keys", "ssh_import_id", "ssh_keys"),
+    *("ssh_pwauth", "swap", "timezone", "users", "write_files", "yum_repos"),
+)
+"""Keys of cloud-config that no other format for user-data has at its top."""
+_KEYS = re.compile(rf"^({'|'.join(_OWN)})[ \t]*:", re.MULTILINE)
+_AT_TOP = (*_OWN, "fqdn", "groups", "hostname", "keyboard", "locale", "manage_etc_hosts", "user")
+_OF_ITEMS = {
+    "users": (
+        *("gecos", "groups", "hashed_passwd", "homedir", "lock_passwd", "name", "passwd"),
+        *("plain_text_passwd", "shell", "ssh_authorized_keys", "sudo", "system", "uid"),
+    ),
+    "write_files": ("append", "content", "defer", "encoding", "owner", "path", "permissions"),
+}
+_PARTS_MAX = 32
 
 
 def problems(text: str) -> tuple[str, ...]:
     """What is wrong with user-data, each with its line; nothing of the text is quoted."""
-    if "mime-version:" in text[:_MIME_WITHIN].lower():
-        return ()
-    start = text.lstrip().lower()
-    if start.startswith(_MARK) and _kind(start.lstrip(_MARK)):
-        return (
-            "line 1: a byte order mark is before it, so that cloud-init does not know what it is: "
-            "save it as UTF-8 without one",
-        )
-    kind = _kind(start)
+    return misread.first_few(_of_parts(text) if is_mime(text) else _of_one(text))
+
+
+def _of_one(text: str) -> tuple[str, ...]:
+    kind = kind_of(text)
     if not kind:
-        return _without_header(text)
-    if kind in {HEADER, _ARCHIVE}:
-        return _judged(text, kind)
+        return _without_header(with_line_feeds(text))
+    if kind in {HEADER, ARCHIVE}:
+        return _judged(with_line_feeds(text), kind)
+    if kind == "#!" and not text.startswith(kind):
+        return ("line 1: a script does not run unless #! is its very beginning",)
+    if kind == "#!" and re.match(r"[^\r\n]*\r[^\n]", text):
+        return ("line 1: it ends with a carriage return alone: save it with line ends of Unix",)
     return ()
 
 
-def _kind(start: str) -> str:
-    """What cloud-init takes a text for, by its beginning in lower case; '' for nothing."""
-    known = (_ARCHIVE, _PATCH, HEADER, *_OTHERS)
-    return next((one for one in known if start.startswith(one)), "")
+def _of_parts(text: str) -> Iterator[str]:
+    """The problems of those parts that cloud-init tells by their first line."""
+    try:
+        parts = [one for one in message_from_string(text).walk() if not one.is_multipart()]
+    except RecursionError:
+        return
+    joined = len(parts) == 2 and parts[1].get_filename() == PART_NAME  # one text, to its user
+    texts = {}
+    for number, part in enumerate(parts[:_PARTS_MAX], 1):
+        data = part.get_payload(decode=True)
+        texts[number] = own = data.decode(errors="replace") if isinstance(data, bytes) else ""
+        if part.get_content_type() == "text/plain" or kind_of(own) == HEADER:
+            yield from (one if joined else f"part {number}, {one}" for one in _of_one(own))
+    if joined and kind_of(texts[1]) == HEADER:
+        yield from _overruled(texts[1], texts[2])
+
+
+def _overruled(own: str, options: str) -> Iterator[str]:
+    """What of the user's own cloud-config leaves a key or password of the options without use."""
+    try:
+        top, wanted = root(with_line_feeds(own)), root(options)
+    except NoYaml:
+        return
+    if value(wanted, "password"):
+        changes = value(top, "chpasswd")
+        if other := value(top, "password") or value(changes, "users") or value(changes, "list"):
+            yield f"line {line(other)}: this sets passwords, so the option's password is not used"
+    users = value(top, "users")
+    if not isinstance(users, yaml.SequenceNode) or value(top, "user"):
+        return
+    for_default = value(wanted, "password") or value(wanted, "ssh_authorized_keys")
+    if for_default and not any(one.value == "default" for one in items(users)):
+        yield (
+            f"line {line(users)}: keys and password of the options are for the image's default "
+            "user, who is not made: add '- default' to users"
+        )
 
 
 def _without_header(text: str) -> tuple[str, ...]:
@@ -69,11 +112,19 @@ def _judged(text: str, kind: str) -> tuple[str, ...]:
         top = root(text)
     except NoYaml as error:
         return (f"{error}; cloud-init ignores all of it",)
-    wanted = yaml.SequenceNode if kind == _ARCHIVE else yaml.MappingNode
+    wanted = yaml.SequenceNode if kind == ARCHIVE else yaml.MappingNode
+    odd = tuple(misread.lookalikes(top))
     if top is not None and not isinstance(top, wanted):
-        what = "a list" if kind == _ARCHIVE else "keys with values"
-        return (f"line {line(top)}: {what} must follow {kind}; cloud-init ignores all of it",)
-    return _twice(top)
+        what = "a list" if kind == ARCHIVE else "keys with values"
+        return (f"line {line(top)}: {what} must follow {kind}; cloud-init ignores all of it", *odd)
+    return (*odd, *_capitals(top), *_twice(top))
+
+
+def _capitals(top: yaml.Node | None) -> Iterator[str]:
+    yield from misread.capitals((key for key, _ in entries(top)), _AT_TOP)
+    for name, known in _OF_ITEMS.items():
+        keys = (key for item in items(value(top, name)) for key, _ in entries(item))
+        yield from misread.capitals(keys, known)
 
 
 def _twice(top: yaml.Node | None) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from msgspec import inspect
 from blixard.config import networks
 from blixard.config.forms import FORMS, Form, is_label_key
 from blixard.config.settings import Settings
+from blixard.model import spelling
 
 _SHOWN_CHARACTERS = 80
 
@@ -156,20 +157,15 @@ def _fits_text(key: Key, value: object) -> bool:
 def parse_text(key: Key, text: str) -> object:
     """A value from an environment variable or a flag: lists and tables are comma separated.
 
-    A text that does not parse is returned as it stands, so that ``problem`` names it.
+    Any other text is returned as it stands, for ``respelled`` to read or ``problem`` to name.
     """
-    if key.kind is Kind.INTEGER:
-        return int(text) if re.fullmatch(r"-?[0-9]{1,18}", text) else text
-    if key.kind is Kind.BOOLEAN:
-        return {"true": True, "false": False}.get(text.lower(), text)
-    parts = [part.strip() for part in text.split(",")] if text.strip() else []
     if key.kind is Kind.LIST:
-        return parts
+        return [part.strip() for part in text.split(",")] if text.strip() else []
     if key.kind in {Kind.TABLE, Kind.NETWORKS}:
-        pairs = [part.partition("=") for part in parts]
-        if not all(equals for _, equals, _ in pairs) or len({p[0] for p in pairs}) < len(pairs):
+        try:
+            table = spelling.pairs(text)
+        except spelling.SpellingError:
             return text
-        table = {name.strip(): value.strip() for name, _, value in pairs}
         return table if key.kind is Kind.TABLE else networks.from_pairs(table)
     return text
 
@@ -187,7 +183,7 @@ def unknown(path: tuple[str, ...]) -> str:
         {key.path[len(parent)] for key in KEYS.values() if key.path[: len(parent)] == parent}
     )
     elsewhere = [key.name for key in KEYS.values() if key.path[-1] == last]
-    near = suggest(last, here) or (elsewhere[0] if len(elsewhere) == 1 else None)
+    near = suggest(last.lower(), here) or (elsewhere[0] if len(elsewhere) == 1 else None)
     if not (near or here):
         return f"unknown table {dotted(parent)}; {unknown(parent).partition('; ')[2]}"
     return (

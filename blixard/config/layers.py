@@ -9,7 +9,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from blixard.config.keys import KEYS, TABLES, Kind, dotted, parse_text, problem, suggest, unknown
+from blixard.config.spellings import respelled
+from blixard.config.text_files import TooLarge, read_text
 from blixard.config.toml_lines import key_lines
+from blixard.model.saved_text import NotText, lookalike, with_line_feeds
+from blixard.model.spelling import SpellingError
 
 PREFIX = "BLIXARD_"
 # Read by the client, the command line and Ansible, which share the prefix.
@@ -30,6 +34,7 @@ _SECTIONS = (
     "BLIXARD_HTTP_",
 )
 _POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)$")
+_UNQUOTED = re.compile(r"""[^=#"']+=\s*[\w/.][^"'#]*(#.*)?""")
 
 
 @dataclass(frozen=True)
@@ -51,7 +56,12 @@ class Layer:
 
     def put(self, name: str, value: object, source: str) -> None:
         """Take the value of a known key, or the problem with it."""
-        wrong = problem(KEYS[name], value)
+        key = KEYS[name]
+        try:
+            value = respelled(key, value)
+            wrong = problem(key, value)
+        except SpellingError as error:
+            wrong = f"expected {key.expected}: {error}"
         if wrong is None:
             self.values[name] = Setting(value, source)
         else:
@@ -63,13 +73,15 @@ def from_file(path: Path) -> Layer:
     """Read a TOML file. A file that cannot be read or parsed is the layer's only problem."""
     layer = Layer()
     try:
-        text = path.read_bytes().decode()
+        text = with_line_feeds(read_text(path))
     except OSError as error:
         layer.problems.append(f"{path}: cannot be read: {error.strerror or error}")
         return layer
-    except UnicodeDecodeError as error:
-        line = error.object[: error.start].count(b"\n") + 1
-        layer.problems.append(f"{path}:{line}: not UTF-8 text")
+    except TooLarge as error:
+        layer.problems.append(f"{path}: {error}")
+        return layer
+    except NotText as error:
+        layer.problems.append(f"{path}:{error.line}: {error.problem}")
         return layer
     try:
         document = tomllib.loads(text)
@@ -113,7 +125,18 @@ def _syntax_problem(path: Path, text: str, message: str) -> str:
     if line is None:
         head, _, last = text.rpartition("\n")
         line, column = str(head.count("\n") + 2 if _ else 1), str(len(last) + 1)
-    return f"{path}:{line}:{column}: {message[: match.start()]}"
+    return f"{path}:{line}:{column}: {message[: match.start()]}{_cause(text, line, column)}"
+
+
+def _cause(text: str, line: str, column: str) -> str:
+    """What TOML's own words leave open, where the line shows it."""
+    lines = text.split("\n")
+    written = lines[int(line) - 1] if int(line) <= len(lines) else ""
+    if odd := lookalike(written[int(column) - 1 : int(column)]):
+        return f"; this is {odd}"
+    if _UNQUOTED.fullmatch(written):
+        return "; a text, a size and a duration stand in quotes, true and false in lower case"
+    return ""
 
 
 def from_environment(env: Mapping[str, str]) -> Layer:
@@ -127,13 +150,11 @@ def from_environment(env: Mapping[str, str]) -> Layer:
         if name is None:
             _warn_unknown(layer, variable)
             continue
-        value = parse_text(KEYS[name], env[variable])
         earlier = layer.values.get(name)
-        if earlier is not None and earlier.value != value:
+        layer.put(name, parse_text(KEYS[name], env[variable]), source)
+        if earlier is not None and earlier.value != layer.values[name].value:
             layer.bad.add(name)
             layer.problems.append(f"{source}: {name}: {earlier.source} says something else")
-        else:
-            layer.put(name, value, source)
     return layer
 
 

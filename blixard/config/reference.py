@@ -31,6 +31,9 @@ In flags and variables, lists are comma separated (`a,b`) and tables are `key=va
 networks are `name=bridge,name=bridge`.
 A list or table replaces the one of a lower place as a whole.
 
+A size or a duration is a number of the key's unit, or a text with a unit of its own:
+`max_body_size = "8MiB"`, `stop_timeout_seconds = "1m 30s"` ([all forms](values.md)).
+
 An unknown key and a value out of its limits stop the start, and every problem is reported at
 once with its line. A setting marked *Not yet* is accepted and, if its value asks for what is not
 there, warned about.

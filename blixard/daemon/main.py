@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import io
 import os
 import signal
 import sys
@@ -39,6 +40,8 @@ def main() -> None:
             print(f"blixardd: {line}", file=sys.stderr)  # noqa: T201 - logging needs the settings
         sys.exit(EXIT_CONFIG)
     if arguments.check:
+        if isinstance(sys.stdout, io.TextIOWrapper):  # a warning may quote any character
+            sys.stdout.reconfigure(errors="backslashreplace")
         print("the configuration is good", *loaded.warnings, sep="\n")  # noqa: T201 - asked for
         return
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)

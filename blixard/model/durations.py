@@ -2,33 +2,19 @@
 
 from __future__ import annotations
 
-import re
-
+from blixard.model import spelling
 from blixard.model.errors import invalid
-
-_PART = re.compile(r"([0-9]{1,9})([a-z])", re.ASCII)
-_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
 
 def parse_seconds(text: str, *, field: str = "duration") -> int:
-    """A duration in seconds.
-
-    Parts are numbers with a unit (s, m, h, d, w); a bare number means seconds.
+    """A duration such as ``90 s``, ``1h 30m``, ``2 days`` or ``90`` in seconds.
 
     :raises BlixardError: INVALID_ARGUMENT for anything else.
     """
-    given = text.strip().lower()
-    if given.isascii() and given.isdigit() and len(given) <= 9:
-        return int(given)
-    parts = _PART.findall(given)
-    if not parts or "".join(number + unit for number, unit in parts) != given:
-        raise invalid(field, f"{text[:40]!r} is not a duration: write it like 90s, 12h or 30d")
-    total = 0
-    for number, unit in parts:
-        if unit not in _SECONDS:
-            raise invalid(field, f"{unit!r} is not a unit of time: use s, m, h, d or w")
-        total += int(number) * _SECONDS[unit]
-    return total
+    try:
+        return spelling.duration(text)
+    except spelling.SpellingError as error:
+        raise invalid(field, str(error)) from None
 
 
 def roughly(seconds: float) -> str:

@@ -15,6 +15,7 @@ from blixard.model.audit import CALLER_MAX
 from blixard.model.errors import invalid
 from blixard.model.placement import PlacementSpec
 from blixard.model.rule import NO_RULE, Rule, check_fields, optional, or_empty
+from blixard.model.spelling import MAC_PATTERN
 from blixard.model.tenant import SHARED
 from blixard.model.vm import NAT_NETWORK, DiskSpec, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, Field, FieldType
@@ -181,8 +182,8 @@ def network_name(value: str, field: str = "network") -> None:
 
 
 def mac(value: str, field: str = "mac") -> None:
-    """The address of an interface. :raises BlixardError: INVALID_ARGUMENT."""
-    _match(_MAC, field, value, "six lower-case hexadecimal pairs, 52:54:00:12:34:56")
+    """An interface's address, after `spelling.mac`. :raises BlixardError: INVALID_ARGUMENT."""
+    _match(_MAC, field, value, "six hexadecimal pairs, as in 52:54:00:12:34:56")
     if int(value[:2], 16) & 1:
         raise invalid(field, f"{value} is a multicast address: make the first pair even")
     if value == "00:00:00:00:00:00" or value.startswith("fe:"):
@@ -364,7 +365,7 @@ TOKEN_ID = _written(token_id, _TOKEN_ID.pattern)
 VOLUME_SIZE = Rule(volume_size, {"minimum": 1, "maximum": SIZE_MIB_MAX}, required=True)
 NIC: Mapping[str, Rule] = {
     "network": _written(network_name, NETWORK_NAME.pattern)._replace(required=False),
-    "mac": optional(_written(mac, _MAC.pattern)),
+    "mac": optional(_written(mac, MAC_PATTERN)),
     "address": optional(_written(nat_address, _IPV4.pattern)),
 }
 DISK: Mapping[str, Rule] = {"volume": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)}

@@ -6,7 +6,9 @@ import re
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-_TOKEN = re.compile(r'//[^\n]*|(?P<token>"(?:\\.|[^"\\])*"|\w+|::|[=!<>]=|&&|\|\||\S)')
+from blixard.model.saved_text import lookalike, place
+
+_TOKEN = re.compile(r'//[^\n\r]*|(?P<token>"(?:\\.|[^"\\])*"|\w+|::|[=!<>]=|&&|\|\||\S)')
 _NAMED = re.compile(r"`(?P<quoted>[^`]+)`|: (?P<last>\w+)$")
 _OF_POLICY = re.compile(r"^for policy `policy\d+`, ")
 _OF_TYPE = re.compile(r" on entity type `\w+`")
@@ -62,6 +64,8 @@ class PolicyText:
         if named and named != self._tokens[low].text:
             policy = sum(one.text == ";" for one in self._tokens[:low])
             return f"{self.place(named, policy)}: {error}"
+        if odd := lookalike(self._tokens[low].text):
+            error = f"this is {odd}"
         return f"{self._at(self._tokens[low].begin)}: {error}"
 
     def senseless(self, errors: Iterable[tuple[str, str]]) -> list[str]:
@@ -91,8 +95,7 @@ class PolicyText:
         return self._tokens[begin : ends[number] if number < len(ends) else None]
 
     def _at(self, offset: int) -> str:
-        before = self._text[:offset]
-        return f"line {before.count(chr(10)) + 1}, column {offset - before.rfind(chr(10))}"
+        return "line {}, column {}".format(*place(self._text, offset))
 
 
 def _named(error: str) -> str:

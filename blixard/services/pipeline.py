@@ -41,6 +41,7 @@ from blixard.services.judge import Judge
 from blixard.services.judging import Judging
 from blixard.services.leftovers import bases
 from blixard.services.sessions import Sessions
+from blixard.services.spellings import respelled
 from blixard.services.stopping import Stopping
 from blixard.state.results import FUTURE_SLACK_MS, taken_from_ms
 
@@ -108,7 +109,7 @@ class Pipeline:
         context.judge()
         record_hidden(self._core, call, context.core.state)
         async with self._limit(call):
-            reply = await self._handlers[call.method.key](context, call.request)
+            reply = await self._handlers[call.method.key](context, context.call.request)
         assert isinstance(reply, call.method.reply)
         return reply
 
@@ -118,7 +119,7 @@ class Pipeline:
         await self._linearize(call)
         context.judge()
         record_hidden(self._core, call, context.core.state)
-        items = self.paced(call, self._handlers[call.method.key](context, call.request))
+        items = self.paced(call, self._handlers[call.method.key](context, context.call.request))
         async with aclosing(items):
             async for item in items:
                 yield item
@@ -164,6 +165,8 @@ class Pipeline:
 
     def _admitted(self, call: Call) -> Request:
         """May the caller, is the request well-formed, is its id good."""
+        if (request := respelled(call.request)) is not call.request:
+            call = replace(call, request=request)
         core = self.seen_by(call.principal)
         if not self.judge.behind(core.state):  # else it is judged before anything is done for it
             self._judging.admit(core, call)

@@ -227,8 +227,8 @@ async def test_a_taken_address_is_not_the_vms(run: Run, cluster: MemoryCluster) 
         (
             ("vm", "create", "web2", "--image", "tiny-debian:1", "--memory", "2GB"),
             2,
-            "blixard: error: Invalid value for '--memory': '2GB': units are powers of 1024: "
-            "write GiB\nhint: blixard vm create --help\n",
+            "blixard: error: Invalid value for '--memory': '2GB' could count in 1000s or in "
+            "1024s: write GiB, as in 2GiB\nhint: blixard vm create --help\n",
         ),
         (
             ("vm", "create", "web2"),

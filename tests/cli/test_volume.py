@@ -101,7 +101,7 @@ async def test_update_replaces_detaches_and_ejects(run: Run, cluster: MemoryClus
     ("options", "said"),
     [
         (("--volume", "data,size=x"), "'x' is not a size"),
-        (("--volume", "data,ro"), "neither size=SIZE nor read-only"),
+        (("--volume", "data,fast"), "neither size=SIZE nor read-only"),
         (("--volume", "Data"), "'Data' is not valid"),
         (("--cdrom", "a b"), "'a b' is not valid"),
     ],

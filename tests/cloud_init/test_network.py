@@ -39,7 +39,7 @@ network:
     "text",
     [
         "",
-        V1,
+        V1.lower(),  # it compares MAC addresses letter by letter
         V2,
         "version: 2\nethernets: {}\n",
         "network: {config: disabled}\n",

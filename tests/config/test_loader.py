@@ -163,7 +163,7 @@ bind_address = "x:1"
     assert found == (
         f"{file}:2: transport.grpc.bind_adress: unknown key; did you mean bind_address?",
         f"{file}:3: transport.grpc.max_message_size: expected an integer from 4096 to 1073741824 "
-        '(bytes), got "big"',
+        "(bytes): 'big' is not a size: write it like 512MiB or 2GiB",
         f"{file}:5: transprot: unknown key; did you mean transport?",
         f'{file}:9: vm.backend: expected one of "fake", "libvirt", got "libvrt"; '
         'did you mean "libvirt"?',
@@ -195,7 +195,7 @@ def test_a_setting_of_an_unknown_table_names_the_tables_that_there_are(file: Pat
         ("transport.mode", "1"),
         ("transport.mode", "[1]"),
         ("transport.iroh.enabled", "1"),
-        ("transport.iroh.enabled", '"true"'),
+        ("transport.iroh.enabled", '"truly"'),
         ("transport.iroh.alpn_protocols", '"a"'),
         ("transport.iroh.alpn_protocols", '["a", 1]'),
         ("transport.iroh.alpn_protocols", '[""]'),
@@ -279,9 +279,9 @@ def test_text_values_of_every_kind() -> None:
     ("key", "text"),
     [
         ("p2p.max_cache_size_gb", "1_0"),
-        ("p2p.max_cache_size_gb", " 1"),
+        ("p2p.max_cache_size_gb", "1 1"),
         ("p2p.max_cache_size_gb", "9" * 5000),
-        ("transport.iroh.enabled", "yes"),
+        ("transport.iroh.enabled", "maybe"),
         ("node.labels", "rack"),
         ("node.labels", "rack=a,rack=b"),
         ("images.import_dirs", "/a,,/b"),

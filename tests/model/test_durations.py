@@ -26,7 +26,7 @@ def test_durations_that_people_write(text: str, seconds: int) -> None:
     assert parse_seconds(text) == seconds
 
 
-@pytest.mark.parametrize("text", ["", "d", "1.5h", "-1d", "30x", "1h 30m", "5m!", "1" * 10])
+@pytest.mark.parametrize("text", ["", "d", "1.5s", "-1d", "30x", "1h 30", "5m!", "1" * 10])
 def test_anything_else_is_refused(text: str) -> None:
     with pytest.raises(BlixardError) as caught:
         parse_seconds(text, field="--ttl")

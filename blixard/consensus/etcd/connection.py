@@ -16,6 +16,7 @@ import grpc
 from blixard.consensus.etcd.access import Access
 from blixard.consensus.etcd.errors import Compacted, EtcdError, Full, LeaseLost, Refused, Uncertain
 from blixard.consensus.etcd.messages import REPLIES, AuthenticateRequest
+from blixard.model.saved_text import NotText, decode
 
 _Status = grpc.StatusCode
 _OPTIONS = (
@@ -161,7 +162,7 @@ class Connection:
 
     async def _authenticate(self) -> str:
         method, at = "Auth/Authenticate", self._at
-        password = (_read(self._access.password_file) or b"").decode().rstrip("\r\n")
+        password = _password(self._access.password_file)
         request = AuthenticateRequest(name=self._access.user, password=password)
         stub = self._channel().grpc.unary_unary(
             f"/etcdserverpb.{method}",
@@ -185,6 +186,14 @@ class Connection:
 
 def _metadata(token: str) -> tuple[tuple[str, str], ...]:
     return (("token", token),) if token else ()
+
+
+def _password(path: Path | None) -> str:
+    """:raises Refused: when its file cannot be read."""
+    try:
+        return decode(_read(path) or b"").rstrip("\r\n")
+    except NotText as error:
+        raise Refused(f"the file {path} for etcd cannot be read: {error}") from None
 
 
 def _read(path: Path | None) -> bytes | None:

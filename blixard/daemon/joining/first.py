@@ -10,6 +10,7 @@ import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.config.settings import Settings
+from blixard.config.text_files import read_text
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.daemon.joining import staging
 from blixard.model.errors import BlixardError, Code
@@ -68,8 +69,8 @@ def _is_new(data: Path) -> bool:
 
 def _token(path: Path) -> str:
     try:
-        return path.read_text().strip()
-    except (OSError, UnicodeDecodeError) as error:
+        return read_text(path).strip()
+    except (OSError, ValueError) as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the enrolment token cannot be read: {error}",

@@ -13,6 +13,7 @@ import msgspec
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.validate import shown
+from blixard.transport.http import json_text
 from blixard.transport.integers import check_integers
 
 V = TypeVar("V", bound=Value)
@@ -79,25 +80,17 @@ def decode_request(cls: type[V], data: bytes) -> V:
 
     :raises BlixardError: INVALID_ARGUMENT with the dotted path of the field that is wrong.
     """
+    data = json_text.as_utf8(data)
     try:
         request = msgspec.json.decode(data.strip() or b"{}", type=cls)
     except msgspec.ValidationError as error:
         raise _wrong_field(cls, str(error)) from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise _not_json(data, error) from error
+        raise json_text.not_json(data, error) from error
     except RecursionError as error:
         raise BlixardError(Code.INVALID_ARGUMENT, "the JSON is nested too deeply") from error
     check_integers(request)
     return request
-
-
-def _not_json(data: bytes, error: Exception) -> BlixardError:
-    """What is wrong with a body. To msgspec 0.23, bytes that are no UTF-8 are no JSON either."""
-    try:
-        data.decode()
-    except UnicodeDecodeError:
-        return BlixardError(Code.INVALID_ARGUMENT, "the body is not UTF-8")
-    return BlixardError(Code.INVALID_ARGUMENT, f"the body is not JSON: {error}")
 
 
 def decode_reply(cls: type[V], data: bytes) -> V:

@@ -120,7 +120,10 @@ async def test_wrong_fields_are_named(
 
 async def test_body_that_is_not_utf_8(raw: Raw) -> None:
     got = await raw.ask("POST", CREATE, b'{"spec":{"name":"\xff"}}')
-    assert (got.status, got.error["message"]) == (400, "the body is not UTF-8")
+    assert (got.status, got.error["message"]) == (
+        400,
+        "the body, line 1: not UTF-8 text: save it as UTF-8",
+    )
 
 
 async def test_encoded_bodies_are_refused(raw: Raw, dispatcher: ScriptedDispatcher) -> None:

@@ -14,6 +14,8 @@ notes:
   - An option that is an empty string counts as not set. The exceptions are required options,
     C(name), C(version) and C(tenants), and the options where empty is a value, which are C(cdrom),
     C(content), C(description), C(network_config), C(reason) and C(user_data).
+  - An option that counts seconds takes a duration too, as V(90s) or V(1h 30m). A size is in MiB, or has a unit,
+    as V(2G), V(2Gi) or V(2 GiB).
 attributes:
   check_mode:
     description: Can run in C(check_mode) and return changed status prediction without modifying target.

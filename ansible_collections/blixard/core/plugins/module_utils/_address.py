@@ -13,6 +13,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from ansible_collections.blixard.core.plugins.module_utils._spelling import SpellingError, bracketed
+
 DEFAULT_SOCKET = "/run/blixard/api.sock"
 DEFAULT_ENDPOINT = f"unix://{DEFAULT_SOCKET}"
 DEFAULT_PORTS = {"https": 8001, "grpc": 7001, "quic": 7002}
@@ -89,15 +91,17 @@ def read_all(text: str) -> tuple[Address, ...]:
 
 def read(text: str) -> Address:
     """One endpoint. :raises AddressError: naming the part that is wrong."""
-    scheme, found, rest = text.partition("://")
     if not text:
         raise AddressError(f"an address is empty: use {FORMS}")
-    if text.partition(":")[0] in SEARCHES:
-        return _search(text)
-    if not found:
-        raise AddressError(f"{_shown(text)} has no scheme: use {FORMS}")
-    if scheme in SOCKETS:
+    scheme, colon, after = text.partition(":")
+    scheme = scheme.lower()  # RFC 3986, 3.1
+    rest = after[2:] if after.startswith("//") else after
+    if scheme in SEARCHES:
+        return _search(scheme, after, text)
+    if scheme in SOCKETS and colon:  # gRPC and systemd write unix:/PATH
         return _socket(scheme, rest, text)
+    if not after.startswith("//"):
+        raise AddressError(f"{_shown(text)} has no scheme: use {FORMS}")
     if scheme == "ssh":
         return _far_socket(rest, text)
     if scheme in DEFAULT_PORTS:
@@ -133,8 +137,7 @@ def _listener(scheme: str, rest: str, text: str) -> Address:
     return Address(scheme, host=host.lower(), port=port or DEFAULT_PORTS[scheme])
 
 
-def _search(text: str) -> Address:
-    scheme, name = text.partition(":")[::2]
+def _search(scheme: str, name: str, text: str) -> Address:
     if scheme == "mdns":
         if name and not _CLUSTER.fullmatch(name):
             raise AddressError(f"{_shown(text)}: {name!r} is no cluster's id; mdns: finds any")
@@ -157,6 +160,10 @@ def _path(path: str, text: str) -> str:
 
 def _host_and_port(place: str, text: str) -> tuple[str, int]:
     """The port is 0 where there is none."""
+    try:
+        place = bracketed(place)
+    except SpellingError as error:
+        raise AddressError(str(error)) from None
     if place.startswith("["):
         host, closed, port = place[1:].partition("]")
         if not closed or not _IPV6.fullmatch(host) or port[:1] not in ("", ":"):
@@ -164,7 +171,7 @@ def _host_and_port(place: str, text: str) -> tuple[str, int]:
         return host, _port(port[1:], text) if port else 0
     host, colon, port = place.partition(":")
     if ":" in port:
-        raise AddressError(f"{_shown(text)}: an IPv6 address stands in brackets, as in [fd00::1]")
+        raise AddressError(f"{_shown(text)}: this is no IPv6 address, as in [fd00::1]:8001")
     if not host:
         raise AddressError(f"{_shown(text)} names no host")
     if not _HOST.fullmatch(host):

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, mib
+from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, mib_per_second
 
 WAIT_MARGIN_SECONDS = 10.0
 """The daemon ends a wait itself; this is how much longer the client listens."""
@@ -62,7 +62,7 @@ def _request(params, check_mode):
         "live_migration": params["live"],
         "offline": params["offline"],
         "force": params["force"],
-        "mib_per_second": 0 if limit is None else mib("limit", limit),
+        "mib_per_second": 0 if limit is None else mib_per_second("limit", limit),
         "dry_run": check_mode,
     }
 

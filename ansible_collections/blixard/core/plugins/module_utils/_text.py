@@ -8,39 +8,39 @@ from __future__ import annotations
 
 import re
 
+from ansible_collections.blixard.core.plugins.module_utils import _spelling
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
-_SIZE = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*(MiB|GiB|TiB)?", re.IGNORECASE)
-_MIB = {"mib": 1, "gib": 1 << 10, "tib": 1 << 20}
 _ESCAPES = re.compile(r"\x1b(?:\[[0-9;?]*[ -/]*[@-~]|[ -/]*[0-~])")
 _CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f]+")
-_SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 LINE_CHARS = 100
 
 
 def mib(field, text):
-    """A number of MiB, or a text such as ``2GiB``, in MiB.
+    """A number of MiB, or a text such as ``2GiB``, in MiB. :raises ApiError: otherwise."""
+    return _read(_spelling.size, field, text)
 
-    :raises ApiError: for another unit, or for what is not a whole number of MiB.
-    """
-    match = _SIZE.fullmatch(str(text).strip())
-    if match is None:
-        message = "{0!r} is not a size: give MiB as a number, or a text like 512MiB or 2GiB"
-        raise ApiError("invalid_argument", message.format(text), field=field)
-    size = float(match.group(1)) * _MIB[(match.group(2) or "MiB").lower()]
-    if size != int(size):
-        message = "{0!r} is not a whole number of MiB".format(text)
-        raise ApiError("invalid_argument", message, field=field)
-    return int(size)
+
+def mib_per_second(field, text):
+    """As `mib`, with or without ``/s``."""
+    return _read(_spelling.rate, field, text)
 
 
 def seconds(field, text):
-    """A number of seconds, or a text such as ``30d``, in seconds. :raises ApiError: otherwise."""
-    match = re.fullmatch(r"([0-9]+)\s*([smhd]?)", text.strip())
-    if match is None:
-        message = "{0!r} is not a duration: give seconds, or a text like 90m, 12h or 30d"
-        raise ApiError("invalid_argument", message.format(text), field=field)
-    return int(match.group(1)) * _SECONDS[match.group(2)]
+    """A number of seconds, or a text such as ``1h 30m``, in seconds. :raises ApiError: otherwise."""
+    return _read(_spelling.duration, field, text)
+
+
+def exact_seconds(field, text):
+    """As `seconds`, where parts of a second count too."""
+    return float(_read(_spelling.exact_duration, field, text))
+
+
+def _read(read, field, text):
+    try:
+        return read(str(text))
+    except _spelling.SpellingError as error:
+        raise ApiError("invalid_argument", str(error), field=field) from None
 
 
 def counted(number, noun):

@@ -22,6 +22,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._secrets import (
     secrets_of,
     without_secrets,
 )
+from ansible_collections.blixard.core.plugins.plugin_utils._spellings import respelled
 from ansible_collections.blixard.core.plugins.plugin_utils._texts import as_texts
 
 
@@ -41,6 +42,10 @@ class ApiAction(ActionBase):
     def perform(self, client, params):
         """The task's result. :raises ApiError: as the API does."""
         raise AssertionError("a subclass defines perform")
+
+    def prepared(self, args):
+        """The task's arguments as they may leave the controller. :raises ApiError: in subclasses."""
+        return args
 
     def on_target(self, args, params, task_vars):
         """The result of the module, run on the target with `args`. :raises ApiError: in subclasses."""
@@ -68,6 +73,11 @@ class ApiAction(ActionBase):
         result = super().run(tmp, task_vars)
         spec = self.SPEC["argument_spec"]
         args, warnings = as_texts(spec, without_empty(spec, self._task.args))
+        try:
+            args, more = respelled(spec, self.prepared(args))
+        except ApiError as error:
+            return _warned(dict(result, **error.result()), warnings)
+        warnings += more
         validator = ArgumentSpecValidator(**self.SPEC)
         checked = validator.validate(self._with_environment(args))
         params = checked.validated_parameters

@@ -98,11 +98,13 @@ def _yaml(name, value):
 
 def _mac(number):
     """The MAC address of which YAML made a number: digits with colons count in sixties."""
+    if len(str(number)) == 12:  # written without colons: no six pairs in sixties are so many
+        return str(number)
     octets = []
-    for _octet in range(6):
+    for _octet in range(5):
         number, octet = divmod(number, 60)
-        octets.append("{0:02d}".format(octet))
-    return ":".join(reversed(octets))
+        octets.append(octet)
+    return ":".join("{0:02d}".format(octet) for octet in (number, *reversed(octets)))
 
 
 def plain(value):

@@ -29,7 +29,7 @@ def test_sizes(text, size):
     assert mib("memory", text) == size
 
 
-@pytest.mark.parametrize("text", ["", "2G", "2GB", "-1", "1e3", "0.5", "1,5GiB", "2GiB x"])
+@pytest.mark.parametrize("text", ["", "2X", "2GB", "-1", "1e3", "0.5", "1,5GiB", "2GiB x"])
 def test_what_is_no_size(text):
     with pytest.raises(ApiError) as caught:
         mib("memory", text)

@@ -1,0 +1,43 @@
+"""Terminals whose encoding is not UTF-8, and bytes that are not of the terminal's encoding."""
+
+from __future__ import annotations
+
+import codecs
+import io
+import os
+import sys
+from pathlib import Path
+from typing import TextIO
+
+
+def be_lenient() -> None:
+    """What the terminal cannot show is written as an escape; no typed byte ends a question.
+
+    A stream that the caller has closed is like /dev/null.
+    """
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            setattr(sys, name, Path(os.devnull).open(mode, encoding="utf-8"))  # noqa: SIM115
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
+        sys.stdout.reconfigure(errors="backslashreplace")
+    if isinstance(sys.stdin, io.TextIOWrapper) and sys.stdin.errors == "strict":
+        sys.stdin.reconfigure(errors="surrogateescape")
+
+
+def is_unicode(stream: TextIO) -> bool:
+    """Whether a stream is UTF-8, which has every character."""
+    return codecs.lookup(stream.encoding or "utf-8").name == "utf-8"
+
+
+def not_text(error: BaseException | None) -> str:
+    """What to say of a failure that comes from bytes which Python could not read as text, in an
+    argument or a variable; '' for any other.
+    """
+    while error is not None and not isinstance(error, UnicodeEncodeError):
+        error = error.__cause__
+    if error is None:
+        return ""
+    return (
+        f"an argument has bytes that are not {sys.getfilesystemencoding().upper()}: set LANG to "
+        "the encoding that the terminal sends"
+    )

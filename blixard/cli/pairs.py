@@ -1,0 +1,53 @@
+"""``a=b,c=d`` on the command line.
+
+``--label a=b,c=d`` has always been one label with a comma in its value. It stays that, with a
+warning, and ``--labels`` beside each ``--label`` takes several.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any
+
+import typer
+
+from blixard.model import spelling
+
+LABEL, LABELS = "label", "labels"
+Labels = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--labels", metavar="KEY=VALUE,...", help="As --label, several with commas between them."
+    ),
+]
+
+_OPTIONS = {
+    LABEL: "--labels takes several",
+    "node_label": "repeat --node-label for several",
+    "metadata": "repeat --metadata for several",
+}
+_SEVERAL = re.compile(r"[^=]+=[^,=]*(,\s*[\w./-]+\s*=[^,=]*)+")
+
+
+def warnings(given: Mapping[str, Any]) -> Iterator[str]:
+    """One for each KEY=VALUE of a command's arguments that looks like several."""
+    for name, advice in _OPTIONS.items():
+        for item in given.get(name) or ():
+            if _SEVERAL.fullmatch(item):
+                key, _, value = item.partition("=")
+                yield f"--{name.replace('_', '-')}: {key!r} has the one value {value!r}; {advice}"
+
+
+def with_labels(given: Mapping[str, Any]) -> dict[str, Any]:
+    """A command's arguments, with the pairs of --labels among those of --label."""
+    rest = dict(given)
+    if LABEL not in rest:
+        return rest
+    for text in rest.pop(LABELS) or ():
+        try:
+            items = [f"{key}={value}" for key, value in spelling.pairs(text).items()]
+        except spelling.SpellingError as error:
+            raise typer.BadParameter(str(error), param_hint="--labels") from error
+        rest[LABEL] = [*(rest[LABEL] or ()), *items]
+    return rest

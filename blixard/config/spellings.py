@@ -1,0 +1,65 @@
+"""Settings as people type them, brought into the one form that is checked and used. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from blixard.config.forms import FORMS, is_ip
+from blixard.config.keys import Key, Kind
+from blixard.model import spelling
+
+_BY_UNIT: Mapping[str, Callable[[str], int]] = {
+    "bytes": partial(spelling.size, unit=1),
+    "MiB": spelling.size,
+    "GiB": partial(spelling.size, unit=spelling.GIB),
+    "MiB/s": spelling.rate,
+    "seconds": spelling.duration,
+    "hours": partial(spelling.duration, unit=3600),
+}
+_BOOLEANS = {
+    **dict.fromkeys(("true", "yes", "on", "1"), True),
+    **dict.fromkeys(("false", "no", "off", "0"), False),
+}
+_WITH_PORT = tuple(FORMS[name] for name in ("address", "address?", "bind_address"))
+_WITH_SCHEME = tuple(FORMS[name] for name in ("etcd", "uri", "url?"))
+_URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://([^/]*)(.*)", re.DOTALL)
+
+
+def respelled(key: Key, value: object) -> object:
+    """The value as the key's checks want it. What is no spelling of one stays, for them to name.
+
+    :raises SpellingError: for a size or duration that is none, and for what could be two things.
+    """
+    if key.kind is Kind.LIST and isinstance(value, list):
+        return [_text(key, item) if isinstance(item, str) else item for item in value]
+    if not isinstance(value, str):
+        return value
+    if key.kind is Kind.INTEGER:
+        if re.fullmatch(r"-?[0-9]{1,18}", value.strip()):
+            return int(value)
+        return _BY_UNIT[key.unit](value) if key.unit in _BY_UNIT else value
+    if key.kind is Kind.BOOLEAN:
+        return _BOOLEANS.get(value.strip().lower(), value)
+    return _text(key, value) if key.kind is Kind.STRING else value
+
+
+def _text(key: Key, text: str) -> str:
+    if key.choices:
+        return text.strip().lower() if text.strip().lower() in key.choices else text
+    if key.form.accepts(text):
+        return text
+    other = _other_spelling(key, text)
+    return other if other and key.form.accepts(other) else text
+
+
+def _other_spelling(key: Key, text: str) -> str:
+    if key.form in _WITH_PORT:
+        return spelling.bracketed(text)
+    if key.form is FORMS["host"] and text[:1] + text[-1:] == "[]" and is_ip(text[1:-1]):
+        return text[1:-1]
+    if key.form in _WITH_SCHEME and (url := _URL.fullmatch(text)):
+        rest = "" if key.form is FORMS["etcd"] and url[3] == "/" else url[3]
+        return f"{url[1].lower()}://{spelling.bracketed(url[2])}{rest}"
+    return text

@@ -1,0 +1,34 @@
+"""Requests as people type them, brought into the one form that is checked and kept. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from blixard.model import governing_requests as g
+from blixard.model import spelling
+from blixard.model.base import Value
+from blixard.model.saved_text import MARK, unmarked
+from blixard.model.vm import VmSpec
+
+
+def respelled(request: Value) -> Value:
+    """The request with MAC addresses in one spelling, and its texts without byte order marks.
+
+    It is the same object where there is nothing to do.
+    """
+    if isinstance(request, g.SetPolicyRequest | g.CheckPolicyRequest):
+        marked = request.text.startswith(MARK)
+        return replace(request, text=unmarked(request.text)) if marked else request
+    spec = getattr(request, "spec", None)
+    if not isinstance(spec, VmSpec):
+        return request
+    changes: dict[str, Any] = {
+        name: unmarked(text)
+        for name in ("user_data", "network_config")
+        if (text := getattr(spec, name)).startswith(MARK)
+    }
+    if any(nic.mac != spelling.mac(nic.mac) for nic in spec.nics):
+        changes["nics"] = tuple(replace(nic, mac=spelling.mac(nic.mac)) for nic in spec.nics)
+    return replace(request, spec=replace(spec, **changes)) if changes else request

@@ -1,0 +1,113 @@
+"""A text saved again as people and programs do, and what its reader has to make of that."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Awaitable, Callable, Iterator
+from typing import NamedTuple
+
+_QUOTED = re.compile(r'"([^"\n]*)"')
+_KEY = re.compile(r'^[ \[{"-]*(\w+)', re.MULTILINE)
+_OWN_WORDS = ("lan", "systemctl")
+"""What the tests' texts name themselves: in capitals it is rightly something else."""
+
+
+class Saved(NamedTuple):
+    """A file. `line` is that of its one fault; 0 where it has none, and has to be understood."""
+
+    name: str
+    data: bytes
+    line: int = 0
+
+
+class Said(Exception):
+    """What a reader tells its user, as an error or a warning."""
+
+
+def variants(text: str, comment: str = "") -> Iterator[Saved]:
+    """Files that differ from the text in one way each.
+
+    :param comment: what begins one in the text's language, if it has any.
+    """
+    yield from _encodings(text)
+    for name, other in _layouts(text, comment):
+        yield Saved(name, other.encode())
+    for ending in ("\n", "\r\n"):
+        for name, other, line in _faults(text):
+            yield Saved(f"{name}, {ending!r}", other.replace("\n", ending).encode(), line)
+
+
+def _encodings(text: str) -> Iterator[Saved]:
+    windows = text.replace("\n", "\r\n")
+    yield Saved("UTF-8 with a mark", codecs.BOM_UTF8 + windows.encode())
+    yield Saved("UTF-8 with two marks", codecs.BOM_UTF8 * 2 + text.encode())
+    for encoding in ("utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"):
+        yield Saved(f"{encoding} with a mark", f"\ufeff{windows}".encode(encoding))
+        yield Saved(encoding, text.encode(encoding))
+    accent = re.search(r"[^\0-\x7f]", text)
+    assert accent, "a text without accents is the same in all encodings"
+    for encoding in ("cp1252", "cp850", "mac-roman"):
+        yield Saved(encoding, text.encode(encoding), _line(text, accent.start()))
+    yield Saved("rich text", rb"{\rtf1\ansi " + text.encode(), 1)
+
+
+def _layouts(text: str, comment: str) -> Iterator[tuple[str, str]]:
+    yield "CR LF", text.replace("\n", "\r\n")
+    yield "CR", text.replace("\n", "\r")
+    yield "mixed line ends", text.replace("\n", "\r\n", 2)
+    yield "no last line end", text.rstrip("\n")
+    yield "blank lines before", "\n\n" + text
+    yield "blank lines after", text + "\n  \n\n"
+    yield "blank lines between", text.replace("\n", "\n\n")
+    yield "spaces at line ends", text.replace("\n", "  \n")
+    if comment:
+        yield "a comment", text.replace("\n", f"\n{comment} \u201cours\u201d \u2013 2026\n", 1)
+
+
+def _faults(text: str) -> Iterator[tuple[str, str, int]]:
+    def changed(what: str, begin: int, end: int, new: str) -> tuple[str, str, int]:
+        line = _line(text, begin)
+        return f"{what} in line {line} at {begin}", text[:begin] + new + text[end:], line
+
+    yield "a title", f"Our file, as of today\n{text}", 1
+    yield "a fence of Markdown", f"```\n{text}```\n", 1
+    for found in _QUOTED.finditer(text):
+        for left, right in ("\u201c\u201d", "\u201e\u201c", "\u2018\u2019"):
+            yield changed(f"quotes {left}{right}", *found.span(), left + found[1] + right)
+    for found in _KEY.finditer(text):
+        begin, end = found.span(1)
+        if found[1] not in _OWN_WORDS:
+            yield changed("a capital", begin, end, found[1].capitalize())
+            yield changed("capitals", begin, end, found[1].upper())
+        yield changed("a space without width", begin, begin, "\u200b")
+    for found in re.finditer(r"^ +|(?<=[:=]) ", text, re.MULTILINE):
+        yield changed("no-break spaces", *found.span(), "\u00a0" * len(found[0]))
+    for found in re.finditer(r"(?<= )-(?= )", text):
+        yield changed("a dash", *found.span(), "\u2013")
+
+
+def _line(text: str, offset: int) -> int:
+    return text.count("\n", 0, offset) + 1
+
+
+async def misread(
+    text: str, read: Callable[[bytes], Awaitable[object]], *, comment: str = "", fields: str = ""
+) -> list[str]:
+    """The variants that give neither the text's own result nor a message with the fault's place.
+
+    :param read: gives the result of a file, or raises Said.
+    :param fields: a pattern for messages that name a field in place of a line.
+    """
+    clean, wrong = await read(text.encode()), []
+    for one in variants(text, comment):
+        try:
+            if (result := await read(one.data)) != clean:
+                wrong.append(f"{one.name}: silently {result}")
+        except Said as said:
+            lines = {int(line) for line in re.findall(r"(?:line |\.toml:)(\d+)", str(said))}
+            # YAML notices some faults only in the next line.
+            placed = lines & {one.line, one.line + 1} or (fields and re.match(fields, str(said)))
+            if not one.line or not placed:
+                wrong.append(f"{one.name}: {said}")
+    return wrong
