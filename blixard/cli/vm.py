@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
-from blixard.cli import fields, vm_guest, vm_power
+from blixard.cli import fields, first_boot, vm_guest, vm_power
 from blixard.cli.completion import node_names, vm_names
 from blixard.cli.console import Follow, Tail, write_log
 from blixard.cli.network import Nics
@@ -46,6 +46,9 @@ async def create(
     description: fields.Description = None,
     label: fields.Labels = None,
     hostname: fields.Hostname = None,
+    ssh_key: first_boot.SshKeys = None,
+    password: first_boot.Password = None,
+    packages: first_boot.Packages = None,
     user_data: fields.UserData = None,
     network_config: fields.NetworkConfig = None,
     firmware: fields.BootFirmware = None,
@@ -92,7 +95,7 @@ async def create(
         description=description,
         labels=mapping(label, "--label") if label else None,
         hostname=hostname,
-        user_data=user_data,
+        user_data=first_boot.user_data(name, user_data, ssh_key, password, packages),
         network_config=network_config,
         nics=_nics(nic),
         firmware=firmware,

@@ -7,12 +7,16 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
+from ansible_collections.blixard.core.plugins.plugin_utils._logins import of_vm
 
 
 class ActionModule(ApiAction):
     """Calls the API from the controller where it can; see plugin_utils._action."""
 
     SPEC = VM
+
+    def prepared(self, args):
+        return of_vm(args, self.find_file)
 
     def perform(self, client, params):
         return ensure(client, params, self._task.check_mode)

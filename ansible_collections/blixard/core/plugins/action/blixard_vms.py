@@ -8,12 +8,16 @@ from ansible_collections.blixard.core.plugins.module_utils._argspec import VMS
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._vms import ensure
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
+from ansible_collections.blixard.core.plugins.plugin_utils._logins import of_vms
 
 
 class ActionModule(ApiAction):
     """Calls the API from the controller where it can; see plugin_utils._action."""
 
     SPEC = VMS
+
+    def prepared(self, args: dict) -> dict:
+        return of_vms(args, self.find_file)
 
     def perform(self, client: Client, params: dict) -> dict:
         return ensure(client, params, self._task.check_mode)

@@ -17,6 +17,7 @@ from ansible_collections.blixard.core.plugins.module_utils._text import (
     mib,
     text_map,
 )
+from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
 
 SPEC_FIELDS = {
     "description": "description",
@@ -77,7 +78,7 @@ def ensure(client, params, check_mode):
     """
     name, state = params["name"], params["state"]
     conditions = _conditions(params)
-    request = _request(params, check_mode)
+    request = _request(with_user_data(params), check_mode)
     began = time.monotonic()
     try:
         reply = _apply(client, request)

@@ -103,7 +103,7 @@ options:
         default: user
       mac:
         description:
-          - MAC address, in lower case, that no other VM has. When not given, the one that the
+          - MAC address, with colons or hyphens, that no other VM has. When not given, the one that the
             interface at this place has, or one that is drawn.
         type: str
       address:
@@ -121,6 +121,29 @@ options:
   hostname:
     description: Host name that the guest gets.
     type: str
+  ssh_keys:
+    description:
+      - Public SSH keys that may log in as the image's default user. Each item is the text of one or more keys,
+        or the path of a file with them on the controller.
+      - This, O(password), O(packages) and O(user_data) make the VM's user-data together, which cloud-init applies
+        at the first boot. A task that gives one of them gives all that the VM is to have.
+      - Lists are joined with those of O(user_data). Where both set a single value, that of O(user_data) counts.
+    type: list
+    elements: str
+    version_added: "0.9.0"
+  password:
+    description:
+      - Password of the image's default user, or what C(openssl passwd -6) makes of it. It is hashed on the
+        controller, and neither logged nor returned.
+      - It is for the console. Whether SSH takes passwords is left to the image and to C(ssh_pwauth) in O(user_data).
+    type: str
+    version_added: "0.9.0"
+  packages:
+    description:
+      - Packages that cloud-init installs at the first boot. See O(ssh_keys).
+    type: list
+    elements: str
+    version_added: "0.9.0"
   user_data:
     description:
       - Cloud-init user data, a C(#cloud-config) text or a script. Applied at the first boot.

@@ -66,6 +66,17 @@ options:
       hostname:
         description: See O(blixard.core.blixard_vm#module:hostname).
         type: str
+      ssh_keys:
+        description: See O(blixard.core.blixard_vm#module:ssh_keys).
+        type: list
+        elements: str
+      password:
+        description: See O(blixard.core.blixard_vm#module:password).
+        type: str
+      packages:
+        description: See O(blixard.core.blixard_vm#module:packages).
+        type: list
+        elements: str
       user_data:
         description: See O(blixard.core.blixard_vm#module:user_data).
         type: str

@@ -1,0 +1,104 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""SSH keys, a password and packages as user-data, alone or beside the user's own. Pure.
+
+Sources: https://docs.cloud-init.io/en/latest/explanation/format.html and
+https://docs.cloud-init.io/en/latest/reference/merging.html
+
+The collection has this file word for word (scripts/write-generated copies it), so it writes its
+YAML without a library. The same wishes give the same bytes in every version: a VM whose user-data
+differs counts as changed.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+from collections.abc import Iterable, Sequence
+
+HEADER = "#cloud-config"
+ARCHIVE = "#cloud-config-archive"
+PATCH = "#cloud-config-jsonp"
+PART_NAME = "blixard-options"
+"""The name of the part that the options make, beside the user's own."""
+
+_OTHERS = ("#!", "#include", "#part-handler", "#cloud-boothook", "#upstart-job", "## template:")
+_MIME_WITHIN = 4096
+_MERGE = "dict(no_replace,recurse_list)+list(append)"
+"""Lists are joined; a single value of the user's stays."""
+_PACKAGE = re.compile(r"[A-Za-z0-9@][A-Za-z0-9+._:=~@/*^-]*")
+
+
+class FirstBootError(ValueError):
+    """What cloud-init could not do."""
+
+
+def kind_of(text: str) -> str:
+    """What cloud-init takes a text for, by its beginning; '' for nothing."""
+    start = text.lstrip()[:64].lower()
+    return next((one for one in (ARCHIVE, PATCH, HEADER, *_OTHERS) if start.startswith(one)), "")
+
+
+def is_mime(text: str) -> bool:
+    """Whether cloud-init takes a text for one of several parts."""
+    return "mime-version:" in text[:_MIME_WITHIN].lower()
+
+
+def package_names(texts: Iterable[str]) -> list[str]:
+    """The packages that texts name, with commas or spaces between them.
+
+    :raises FirstBootError: for a word that is none.
+    """
+    names = [name for text in texts for name in re.split(r"[\s,]+", text) if name]
+    for name in names:
+        if not _PACKAGE.fullmatch(name):
+            raise FirstBootError(f"{name[:60]!r} is not a package's name: write nginx,curl")
+    return names
+
+
+def user_data(own: str, keys: Sequence[str], password_hash: str, packages: Sequence[str]) -> str:
+    """User-data that gives the image's default user the keys and the password, and installs.
+
+    The user's `own` goes with it byte for byte, as the first of two parts that cloud-init merges.
+
+    :raises FirstBootError: where that is not for cloud-init.
+    """
+    lines = [HEADER, *_list("ssh_authorized_keys", keys)]
+    if password_hash:
+        lines += [f"password: {_quoted(password_hash)}", "chpasswd: {expire: false}"]
+    config = "\n".join([*lines, *_list("packages", packages)]) + "\n"
+    if not own.strip():
+        return config
+    if not is_mime(own) and not kind_of(own):
+        raise FirstBootError(
+            "keys, a password and packages are for cloud-init, which would ignore this user-data: "
+            f"begin it with {HEADER} or #!, or put them into it"
+        )
+    boundary = "blixard-" + hashlib.sha256(own.encode()).hexdigest()[:16]
+    parts = (
+        own if is_mime(own) else _part(own, "text/plain", "user-data"),
+        f"Merge-Type: {_MERGE}\n" + _part(config, "text/cloud-config", PART_NAME),
+    )
+    head = f'MIME-Version: 1.0\nContent-Type: multipart/mixed; boundary="{boundary}"\n'
+    return head + "".join(f"\n--{boundary}\n{part}" for part in parts) + f"\n--{boundary}--\n"
+
+
+def _part(text: str, kind: str, name: str) -> str:
+    return (
+        f'Content-Type: {kind}; charset="utf-8"\nContent-Transfer-Encoding: base64\n'
+        f'Content-Disposition: attachment; filename="{name}"\n\n'
+    ) + base64.encodebytes(text.encode()).decode()
+
+
+def _list(key: str, items: Sequence[str]) -> list[str]:
+    lines = [f"  - {_quoted(item)}" for item in dict.fromkeys(items)]
+    return [f"{key}:", *lines] if lines else []
+
+
+def _quoted(text: str) -> str:
+    """A text in YAML's double quotes, in ASCII."""
+    escaped = re.sub(r'["\\]', r"\\\g<0>", text)
+    return '"' + re.sub(r"[^ -~]", lambda found: f"\\U{ord(found[0]):08x}", escaped) + '"'

@@ -1,0 +1,94 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""A guest's password as /etc/shadow has it, so that the password itself goes nowhere. Pure.
+
+SHA-512-crypt is the strongest form that every cloud-init takes for a hash. It is written out here
+because Python 3.13 has no module crypt, and the collection may use no library.
+Source: https://www.akkadia.org/drepper/SHA-crypt.txt
+
+The collection has this file word for word (scripts/write-generated copies it).
+"""
+
+from __future__ import annotations
+
+import re
+from hashlib import sha512
+
+ROUNDS = 100_000
+BYTES_MAX = 256
+
+_DIGITS = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
+_KNOWN = re.compile(
+    r"\$[156]\$(rounds=[0-9]+\$)?[^$:\s]{1,16}\$[./0-9A-Za-z]{22,86}"
+    r"|\$2[ay]\$[0-9]{2}\$[./0-9A-Za-z]{53}"
+)
+_OTHER = re.compile(r"\$(y|gy|7|2b|argon2i?d?|[156]|2[ay])\$[^$\s]+\$\S*")
+
+
+class PasswordError(ValueError):
+    """A password that a guest could not be given; nothing of it is quoted."""
+
+
+def hashed(password: str, vm: str) -> str:
+    """The hash of a VM's password; one that is a hash already stays.
+
+    The salt follows from the VM's name: the same password gives the same user-data again, so that
+    a second run changes nothing, and another VM another hash.
+
+    :raises PasswordError: for what nobody could log in with.
+    """
+    if _KNOWN.fullmatch(password):
+        return password
+    if _OTHER.fullmatch(password):
+        raise PasswordError(
+            "this looks like a hash that is cut, or that cloud-init would take for the password "
+            "itself: give the password, or what 'openssl passwd -6' makes of it"
+        )
+    if not password:
+        raise PasswordError("it is empty")
+    if re.search(r"[\x00-\x1f\x7f]", password):
+        raise PasswordError("it has a line break or another control character")
+    try:
+        secret = password.encode()
+    except UnicodeEncodeError:
+        raise PasswordError("it has bytes that are no text in this terminal's encoding") from None
+    if len(secret) > BYTES_MAX:
+        raise PasswordError(f"it is too long: at most {BYTES_MAX} bytes")
+    name = f"blixard vm {vm}".encode(errors="replace")
+    return sha512_crypt(secret, _written(sha512(name).digest())[:16], ROUNDS)
+
+
+def sha512_crypt(secret: bytes, salt: str, rounds: int) -> str:
+    """``$6$rounds=N$SALT$HASH``, for a salt of at most 16 characters."""
+    salted, length = salt.encode(), len(secret)
+    other = sha512(secret + salted + secret).digest()
+    first = sha512(secret + salted + _repeated(other, length))
+    for bit in reversed(f"{length:b}"):
+        first.update(other if bit == "1" else secret)
+    digest = first.digest()
+    of_secret = _repeated(sha512(secret * length).digest(), length)
+    of_salt = _repeated(sha512(salted * (16 + digest[0])).digest(), len(salted))
+    for at in range(rounds):
+        middle = (of_salt if at % 3 else b"") + (of_secret if at % 7 else b"")
+        ends = (of_secret, digest) if at % 2 else (digest, of_secret)
+        digest = sha512(middle.join(ends)).digest()
+    return f"$6$rounds={rounds}${salt}${_written(digest)}"
+
+
+def _repeated(digest: bytes, length: int) -> bytes:
+    return (digest * (length // len(digest) + 1))[:length]
+
+
+def _written(digest: bytes) -> str:
+    """The 64 bytes in crypt's own base 64: in threes, each 21 apart, whose first takes turns."""
+    text = ""
+    for at in range(21):
+        three = bytes(digest[at + 21 * ((at + step) % 3)] for step in range(3))
+        text += _digits(int.from_bytes(three, "big"), 4)
+    return text + _digits(digest[63], 2)
+
+
+def _digits(number: int, count: int) -> str:
+    return "".join(_DIGITS[number >> 6 * at & 63] for at in range(count))

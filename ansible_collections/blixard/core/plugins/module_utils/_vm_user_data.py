@@ -1,0 +1,47 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""The user-data that the options ssh_keys, password, packages and user_data come to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ansible_collections.blixard.core.plugins.module_utils import _first_boot, _passwords, _public_keys
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+
+
+def with_user_data(params: dict) -> dict:
+    """The options, with all four in `user_data`. :raises ApiError: naming the option."""
+    if params["state"] == "absent":
+        return params
+    keys = [key for at, text in enumerate(params["ssh_keys"] or ()) for key in keys_of(text, f"ssh_keys[{at}]")]
+    with _naming("packages"):
+        packages = _first_boot.package_names(params["packages"] or ())
+    if not keys and not params["password"] and not packages:
+        return params
+    hashed = password_hash(params["password"], params) if params["password"] else ""
+    with _naming("user_data"):
+        return dict(params, user_data=_first_boot.user_data(params["user_data"] or "", keys, hashed, packages))
+
+
+def keys_of(text: str, field: str) -> list[str]:
+    """The public keys of a text. :raises ApiError: if it has none, or a broken one."""
+    with _naming(field):
+        return _public_keys.read(text)
+
+
+def password_hash(password: str, options: dict, field: str = "password") -> str:
+    """The hash for the VM that the options are about, by the name that it is to have."""
+    with _naming(field):
+        return _passwords.hashed(password, str(options.get("new_name") or options.get("name")))
+
+
+@contextmanager
+def _naming(field: str) -> Iterator[None]:
+    try:
+        yield
+    except (_first_boot.FirstBootError, _passwords.PasswordError, _public_keys.PublicKeyError) as error:
+        raise ApiError("invalid_argument", str(error), field=field) from None

@@ -1,0 +1,117 @@
+"""ssh_keys, password and packages: against a daemon, and as ansible-playbook hands them on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.plugin_utils._logins import of_vm, of_vms
+from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
+from ansible_collections.blixard.core.tests.unit.values import applied, vm
+from blixard.cli.first_boot import user_data as by_command
+from blixard.cloud_init.passwords import hashed
+from tests.collection.conftest import Play
+from tests.collection.modules.conftest import SMALL, Task
+from tests.support.public_keys import public_key
+
+ANNA, BEN = public_key(1), public_key(2, "Ben, at home")
+OWN = "#cloud-config\ntimezone: UTC\n"
+BOOK = f"""\
+- hosts: all
+  gather_facts: false
+  tasks:
+    - blixard.core.vm:
+        name: web1
+        wait: false
+        transport: "{{{{ item }}}}"
+        memory: 2G
+        stop_timeout: 1m 30s
+        ssh_keys: [anna.pub, "{BEN}"]
+        password: "{{{{ lookup('env', 'PASSWORD') }}}}"
+        packages: nginx,curl
+        user_data: "{{{{ lookup('file', 'user-data', rstrip=false) }}}}"
+      loop: [controller, target]
+"""
+
+
+def test_the_same_options_change_nothing_and_others_do(task: Task) -> None:
+    given = {"name": "a", "ssh_keys": [ANNA], "password": "hush", "packages": ["nginx"], **SMALL}
+    assert task("vm", **given)["changed"]
+    assert not task("vm", **given)["changed"]
+    same = by_command("a", None, [ANNA], "hush", ["nginx"])
+    assert not task("vm", name="a", user_data=same)["changed"]
+    assert not task("vm", name="a", ssh_keys=[], packages=[])["changed"]
+    for other in ({"password": "shush"}, {"ssh_keys": [BEN]}, {"user_data": OWN}):
+        result = task("vm", check=True, **{**given, **other})
+        assert result["changed"]
+        assert "hush" not in str(result)
+        assert "$6$" not in str(result)
+
+
+def test_what_is_wrong_names_its_option(task: Task) -> None:
+    failed = task("vm", fails=True, name="a", ssh_keys=[ANNA, ANNA[:40]], **SMALL)
+    assert failed["msg"].startswith("ssh_keys[1]: line 1: the key is cut")
+    own = f"{OWN}users: [ben]\n"
+    (warning,) = task("vm", check=True, name="a", ssh_keys=[ANNA], user_data=own, **SMALL)[
+        "warnings"
+    ]
+    assert warning.startswith("user_data, line 3: ")
+
+
+def test_a_playbook_sends_what_the_command_would_and_shows_no_password(
+    api: ApiServer, play: Play, tmp_path: Path
+) -> None:
+    api.script("VmService/ApplyVm", reply(applied(False, vm())))
+    (tmp_path / "anna.pub").write_text(f"{ANNA}\r\n", encoding="utf-16")
+    (tmp_path / "user-data").write_text(OWN, encoding="utf-8-sig")
+    (tmp_path / "book.yml").write_text(BOOK)
+    kept = tmp_path / "remote"
+    done = play(
+        tmp_path / "book.yml",
+        "-vvv",
+        BLIXARD_ENDPOINT=api.endpoint.replace("unix://", "UNIX:"),
+        PASSWORD="hush hush",
+        ANSIBLE_KEEP_REMOTE_FILES="1",
+        ANSIBLE_PIPELINING="0",
+        ANSIBLE_REMOTE_TEMP=str(kept),
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    expected = by_command("web1", OWN, [ANNA, BEN], "hush hush", ["nginx,curl"])
+    requests = api.of("VmService/ApplyVm")
+    assert [one["spec"]["user_data"] for one in requests] == [expected] * 2
+    assert {(one["spec"]["memory_mib"], one["stop_timeout_seconds"]) for one in requests} == {
+        (2048, 90)
+    }
+    (module,) = (file.read_text() for file in kept.rglob("AnsiballZ_*"))
+    assert "$6$rounds" in module
+    assert "hush" not in module + done.stdout + done.stderr
+    assert "$6$rounds" not in done.stdout + done.stderr
+
+
+def nowhere(option: str, path: str) -> str:
+    raise ApiError("invalid_argument", f"no file {path}", field=option)
+
+
+def test_a_default_password_is_hashed_for_each_vm() -> None:
+    args = {
+        "defaults": {"password": "hush", "ssh_keys": BEN},
+        "vms": [{"name": "a"}, {"name": "b"}],
+    }
+    assert of_vms(args, nowhere) == {
+        "defaults": {"ssh_keys": [BEN]},
+        "vms": [{"name": name, "password": hashed("hush", name)} for name in "ab"],
+    }
+
+
+@pytest.mark.parametrize("written", ["0123", "yes", "1.10", "2026-01-01", "\u201chush\u201d"])
+def test_a_password_that_yaml_changes_is_refused(written: str) -> None:
+    with pytest.raises(ApiError, match=r"password: .*quote"):
+        of_vm({"name": "a", **yaml.safe_load(f"password: {written}")}, nowhere)
+
+
+def test_a_vm_is_deleted_without_its_keys_file() -> None:
+    gone = {"name": "a", "state": "absent"}
+    assert of_vm({**gone, "ssh_keys": ["gone.pub"], "password": "hush"}, nowhere) == gone

@@ -1,0 +1,12 @@
+"""Public SSH keys, the same for the same number."""
+
+from __future__ import annotations
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+
+def public_key(number: int, comment: str = "anna@büro") -> str:
+    """A line as in a .pub file."""
+    key = Ed25519PrivateKey.from_private_bytes(bytes([number]) * 32).public_key()
+    return f"{key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()} {comment}"
