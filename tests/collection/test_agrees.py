@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from enum import StrEnum
 from pathlib import Path
@@ -136,3 +137,29 @@ def test_a_roles_defaults_are_those_that_its_reference_has(role: str) -> None:
     ]
     said = {name: option["default"] for name, option in options if "default" in option}
     assert said == yaml.safe_load((directory / "defaults" / "main.yml").read_text())
+
+
+WITHOUT_A_MODULE = {
+    "an Apply method does it": (
+        "CreateVm UpdateVm StartVm StopVm DeleteVm PauseVm ResumeVm RestartVm CloneVm RenameVm "
+        "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
+        "ReplicateVmImage"
+    ),
+    "another method tells the same": "FollowOperation ListTenantQuotas ListVmImageCopies",
+    "the role cluster does it, by the command": "EnterCluster LeaveCluster CreateEnrolment",
+    "daemons say it to each other, or do it by themselves": (
+        "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
+        "DropVmImageCopy GetMemberCertificate RenewMemberCertificate"
+    ),
+    "it is for a person who looks on": (
+        "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
+        "ListImageTransfers CancelImageTransfer ListEnrolments RevokeEnrolment"
+    ),
+}
+
+
+def test_each_method_has_a_module_or_a_reason_to_have_none() -> None:
+    code = "".join(file.read_text() for file in COLLECTION.glob("plugins/*_utils/*.py"))
+    methods = {key.partition("/")[2] for key in BY_KEY}
+    unused = {name for name in methods if not re.search(rf"\b{name}\b", code)}
+    assert unused == set(" ".join(WITHOUT_A_MODULE.values()).split())

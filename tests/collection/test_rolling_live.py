@@ -25,6 +25,7 @@ from blixard.model.cluster import Member, MemberState
 from blixard.model.member import MemberRole
 from blixard.model.placement import NodeState
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
+from blixard.vm.fake.backend import FakeBackend
 from tests.collection.conftest import TIMEOUT_S, Begin
 from tests.collection.hosts import Hosts
 from tests.support.daemon import scratch_directory
@@ -101,6 +102,12 @@ class Cluster:
         daemon = Daemon(self._settings[here.name])
         await daemon.start()
         self._daemons[here.name] = daemon
+
+    def backend(self, name: str) -> FakeBackend:
+        """The hypervisor of a host."""
+        backend = self._daemons[name]._node._guests.backend
+        assert isinstance(backend, FakeBackend)
+        return backend
 
     async def stop(self) -> None:
         await asyncio.gather(*(daemon.stop() for daemon in self._daemons.values()))

@@ -11,10 +11,14 @@ import pytest
 
 from ansible_collections.blixard.core.plugins.module_utils import (
     _argspec,
+    _arrivals,
+    _audit,
     _cluster,
     _copy,
+    _downloads,
     _exec,
     _image,
+    _member,
     _node,
     _operation,
     _policy,
@@ -33,19 +37,29 @@ Task = Callable[..., dict[str, Any]]
 SMALL = {"image": "tiny:1", "memory": 64}
 
 _MODULES: dict[str, Task] = {
+    "audit_info": lambda client, params, _check: _audit.info(client, params),
     "cluster": _cluster.ensure,
+    "cluster_backup": _downloads.backup,
+    "domain_info": lambda client, params, _check: _arrivals.domains(client, params),
     "image": _image.ensure,
+    "image_export": _downloads.image,
+    "member": _member.ensure,
     "node": _node.ensure,
+    "operation": _operation.ensure,
     "operation_wait": _operation.wait,
     "policy": _policy.ensure,
     "quota": _quota.ensure,
     "token": partial(_token.ensure, no_log=True),
     "vm": _vm.ensure,
+    "vm_adopt": _arrivals.adopt,
     "vm_copy": _copy.ensure,
     "vm_exec": _exec.ensure,
+    "vm_export": _downloads.vm,
+    "vm_import": _arrivals.import_vm,
     "vm_info": lambda client, params, _check: _vm.info(client, params),
     "vms": _vms.ensure,
     "volume": _volume.ensure,
+    "volume_info": lambda client, params, _check: _volume.info(client, params),
 }
 # A guest refuses to release a disk as many times as the file named by its UUID says.
 _RELUCTANT_GUESTS = """

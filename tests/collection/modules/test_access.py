@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.collection.modules.conftest import SMALL, Task
+from tests.collection.modules.conftest import SMALL, Task, result_of
+from tests.conftest import Daemons
 from tests.support.daemon import DaemonProcess
 
 
@@ -71,3 +72,30 @@ def test_an_own_quota_is_told_from_the_default_one(task: Task) -> None:
     assert task("vm", fails=True, name="a", tenant="team", **SMALL)["msg"].startswith("memory: ")
     assert [quota(state="absent")["changed"] for _ in range(2)] == [True, False]
     task("vm", name="a", tenant="team", **SMALL)
+
+
+def test_the_audit_log_tells_who_was_refused(task: Task, remote: Task) -> None:
+    secret = task("token", name="curious", role="viewer")["secret"]
+    for name in "ab":
+        remote("vm", fails=True, token=secret, name=name, **SMALL)
+    audit = partial(task, "audit_info", who="curious", result="refused", since="1h")
+    found = audit(verify=True)
+    assert {event["code"] for event in found["events"]} == {"permission_denied"}
+    assert [chain["problem"] for chain in found["chains"]] == ["", ""]
+    assert audit(until="30m")["events"] == []
+    newest = task("audit_info", limit=1)
+    assert len(newest["events"]) == 1 < newest["matched"]
+    assert newest["events"][0]["at_ms"] >= found["events"][-1]["at_ms"]
+    assert audit(fails=True, since="lately")["msg"].startswith("since: ")
+
+
+def test_a_broken_audit_log_fails_the_task(daemons: Daemons) -> None:
+    daemon = daemons()
+    daemon.start()
+    task = partial(result_of, endpoint=daemon.endpoint)
+    task("quota", tenant="acme", vms=1)
+    assert task("audit_info", tenant="acme")["events"]
+    for file in (daemon.data_dir / "audit").rglob("*"):
+        if file.is_file():
+            file.write_bytes(file.read_bytes().replace(b"acme", b"emca"))
+    assert "the audit log is broken" in task("audit_info", fails=True, verify=True)["msg"]

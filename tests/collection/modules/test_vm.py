@@ -65,3 +65,10 @@ def test_a_volume_that_the_guest_keeps_is_a_warning(task: Task, daemon: DaemonPr
     assert "may still hold" in task("vm", name="a", disks=[], wait_timeout=0.1)["warnings"][0]
     strict = task("vm", fails=True, name="a", wait_for=["detached"], wait_timeout=0.1)
     assert strict["error"]["code"] == "deadline_exceeded"
+
+
+def test_volumes_are_listed_by_their_vm(task: Task) -> None:
+    task("vm", name="a", disks=[{"volume": "its", "size": 1}], **SMALL)
+    task("volume", name="spare", size=1)
+    assert [one["name"] for one in task("volume_info", vm="a")["volumes"]] == ["its"]
+    assert [one["name"] for one in task("volume_info", name="spare")["volumes"]] == ["spare"]

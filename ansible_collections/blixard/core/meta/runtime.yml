@@ -3,44 +3,66 @@ requires_ansible: ">=2.18.0"
 
 action_groups:
   all:
+    - blixard_audit_info
     - blixard_cluster
+    - blixard_cluster_backup
     - blixard_cluster_info
+    - blixard_domain_info
     - blixard_image
+    - blixard_image_export
     - blixard_image_info
+    - blixard_member
     - blixard_network_info
     - blixard_node
     - blixard_node_info
+    - blixard_operation
     - blixard_operation_info
     - blixard_operation_wait
     - blixard_policy
     - blixard_quota
     - blixard_token
     - blixard_vm
+    - blixard_vm_adopt
     - blixard_vm_copy
     - blixard_vm_exec
+    - blixard_vm_export
+    - blixard_vm_import
     - blixard_vm_info
     - blixard_vm_migrate
     - blixard_vm_snapshot
     - blixard_vms
     - blixard_volume
+    - blixard_volume_info
 
 # blixard.core.vm is the short way to write blixard.core.blixard_vm.
 plugin_routing:
   modules:
+    audit_info:
+      redirect: blixard.core.blixard_audit_info
     cluster:
       redirect: blixard.core.blixard_cluster
+    cluster_backup:
+      redirect: blixard.core.blixard_cluster_backup
     cluster_info:
       redirect: blixard.core.blixard_cluster_info
+    domain_info:
+      redirect: blixard.core.blixard_domain_info
     image:
       redirect: blixard.core.blixard_image
+    image_export:
+      redirect: blixard.core.blixard_image_export
     image_info:
       redirect: blixard.core.blixard_image_info
+    member:
+      redirect: blixard.core.blixard_member
     network_info:
       redirect: blixard.core.blixard_network_info
     node:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
+    operation:
+      redirect: blixard.core.blixard_operation
     operation_info:
       redirect: blixard.core.blixard_operation_info
     operation_wait:
@@ -53,10 +75,16 @@ plugin_routing:
       redirect: blixard.core.blixard_token
     vm:
       redirect: blixard.core.blixard_vm
+    vm_adopt:
+      redirect: blixard.core.blixard_vm_adopt
     vm_copy:
       redirect: blixard.core.blixard_vm_copy
     vm_exec:
       redirect: blixard.core.blixard_vm_exec
+    vm_export:
+      redirect: blixard.core.blixard_vm_export
+    vm_import:
+      redirect: blixard.core.blixard_vm_import
     vm_info:
       redirect: blixard.core.blixard_vm_info
     vm_migrate:
@@ -67,21 +95,35 @@ plugin_routing:
       redirect: blixard.core.blixard_vms
     volume:
       redirect: blixard.core.blixard_volume
+    volume_info:
+      redirect: blixard.core.blixard_volume_info
   action:
+    audit_info:
+      redirect: blixard.core.blixard_audit_info
     cluster:
       redirect: blixard.core.blixard_cluster
+    cluster_backup:
+      redirect: blixard.core.blixard_cluster_backup
     cluster_info:
       redirect: blixard.core.blixard_cluster_info
+    domain_info:
+      redirect: blixard.core.blixard_domain_info
     image:
       redirect: blixard.core.blixard_image
+    image_export:
+      redirect: blixard.core.blixard_image_export
     image_info:
       redirect: blixard.core.blixard_image_info
+    member:
+      redirect: blixard.core.blixard_member
     network_info:
       redirect: blixard.core.blixard_network_info
     node:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
+    operation:
+      redirect: blixard.core.blixard_operation
     operation_info:
       redirect: blixard.core.blixard_operation_info
     operation_wait:
@@ -94,10 +136,16 @@ plugin_routing:
       redirect: blixard.core.blixard_token
     vm:
       redirect: blixard.core.blixard_vm
+    vm_adopt:
+      redirect: blixard.core.blixard_vm_adopt
     vm_copy:
       redirect: blixard.core.blixard_vm_copy
     vm_exec:
       redirect: blixard.core.blixard_vm_exec
+    vm_export:
+      redirect: blixard.core.blixard_vm_export
+    vm_import:
+      redirect: blixard.core.blixard_vm_import
     vm_info:
       redirect: blixard.core.blixard_vm_info
     vm_migrate:
@@ -108,3 +156,5 @@ plugin_routing:
       redirect: blixard.core.blixard_vms
     volume:
       redirect: blixard.core.blixard_volume
+    volume_info:
+      redirect: blixard.core.blixard_volume_info

@@ -351,6 +351,83 @@ CLUSTER = {
     )
 }
 
+_DEST = {"dest": {"type": "path", "required": True}, "force": {"type": "bool", "default": True}}
+_WAITING = {"wait": {"type": "bool", "default": True}, "wait_timeout": {"type": "float", "default": 300.0}}
+_ARRIVING = {
+    "tenant": {"type": "str"},
+    "vcpus": {"type": "int"},
+    "memory": {"type": "str"},
+    "disk": {"type": "str"},
+    "start": {"type": "bool", "default": False},
+    **_WAITING,
+}
+
+CLUSTER_BACKUP = {"argument_spec": _with_connection(**_DEST)}
+
+IMAGE_EXPORT = {
+    "argument_spec": _with_connection(name={"type": "str", "required": True}, version={"type": "str"}, **_DEST)
+}
+
+VM_EXPORT = {"argument_spec": _with_connection(name={"type": "str", "required": True}, **_DEST)}
+
+VM_IMPORT = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True}, path={"type": "path", "required": True}, **_ARRIVING
+    )
+}
+
+VM_ADOPT = {
+    "argument_spec": _with_connection(
+        domain={"type": "str", "required": True},
+        name={"type": "str"},
+        state={"type": "str", "choices": ["adopted", "discarded"], "default": "adopted"},
+        **_ARRIVING,
+    ),
+    "required_if": [("state", "adopted", ("name",))],
+}
+
+VOLUME_INFO = {
+    "argument_spec": _with_connection(
+        name={"type": "str"}, node={"type": "str"}, vm={"type": "str"}, tenant={"type": "str"}
+    )
+}
+
+DOMAIN_INFO = {"argument_spec": _with_connection(name={"type": "str"})}
+
+AUDIT_INFO = {
+    "argument_spec": _with_connection(
+        since={"type": "str"},
+        until={"type": "str"},
+        vm={"type": "str"},
+        who={"type": "str"},
+        tenant={"type": "str"},
+        method={"type": "str"},
+        result={"type": "str"},
+        limit={"type": "int", "default": 1000},
+        verify={"type": "bool", "default": False},
+    )
+}
+
+MEMBER = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent"], "default": "present"},
+        role={"type": "str", "choices": ["voter", "learner", "agent"]},
+        leader={"type": "bool", "default": False},
+        data_lost={"type": "bool", "default": False},
+        **_WAITING,
+    )
+}
+
+OPERATION = {
+    "argument_spec": _with_connection(
+        id={"type": "str", "required": True},
+        state={"type": "str", "choices": ["cancelled", "resolved"], "required": True},
+        host_is_off={"type": "bool", "default": False},
+        **_WAITING,
+    )
+}
+
 CLUSTER_INFO = {"argument_spec": _with_connection()}
 
 NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"type": "str"})}

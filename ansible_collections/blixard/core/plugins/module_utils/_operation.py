@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 
+from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 WAIT_MARGIN_SECONDS = 10.0
@@ -46,6 +47,31 @@ def wait(client, params, check_mode):
     operation = completed(client, found, params["wait_timeout"])
     message = "operation {0} completed in {1:.1f} s".format(operation["id"], took(operation))
     return {"changed": False, "operation": operation, "msg": message}
+
+
+def ensure(client, params, check_mode):
+    """Cancel or resolve an operation that is not over. :raises ApiError: as the API does."""
+    operation = client.call(GET, {"id": params["id"]})["operation"]
+    subject = "operation " + operation["id"]
+    if operation["state"] in ENDED:
+        return {"changed": False, "operation": operation, "msg": "{0} is {1}".format(subject, operation["state"])}
+    if params["state"] == "resolved" and not params["host_is_off"]:
+        message = "the guest would run twice unless its old host is off: make sure, then set this"
+        raise ApiError("invalid_argument", message, field="host_is_off")
+    result = {"changed": True, "diff": diff(subject, {"state": operation["state"]}, {"state": params["state"]})}
+    if check_mode:
+        return dict(result, operation=operation, msg="{0} would be {1}".format(subject, params["state"]))
+    if params["state"] == "cancelled":
+        reply = client.call("OperationService/CancelOperation", {"id": operation["id"]})
+    else:
+        reply = client.call("OperationService/ResolveOperation", {"id": operation["id"], "host_is_off": True})
+    operation = reply["operation"]
+    if params["wait"]:
+        try:
+            operation = wait_for(client, operation, time.monotonic() + params["wait_timeout"])
+        except ApiError as error:
+            raise error.after(dict(result, operation=operation))
+    return dict(result, operation=operation, msg="{0} is {1}".format(subject, operation["state"]))
 
 
 def completed(client, operation, seconds):

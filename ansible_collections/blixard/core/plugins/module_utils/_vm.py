@@ -168,6 +168,16 @@ def info(client, params):
     return {"changed": False, "vms": vms, "msg": count}
 
 
+def find(client, name):
+    """The VM of that name, or None."""
+    return next(iter(_one(client, name)), None)
+
+
+def wait_until(client, params, condition):
+    """The VM `name` once it meets the condition. :raises ApiError: after `wait_timeout`."""
+    return _wait(client, dict(params, wait_for_console=None), [condition])["vm"]
+
+
 def _one(client, name):
     try:
         vm = client.call("VmService/GetVmStatus", {"name": name})["vm"]

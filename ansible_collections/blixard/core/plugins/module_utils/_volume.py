@@ -7,12 +7,20 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import mib
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
 
 WAIT_MARGIN_SECONDS = 10.0
 """The daemon ends a wait itself; this is how much longer the client listens."""
 
 _DONE = {"create": "created", "grow": "grown", "delete": "deleted"}
+
+
+def info(client, params):
+    """The volumes that match all the filters given."""
+    request = {option: params[option] or "" for option in ("node", "vm", "tenant")}
+    found = client.call("VolumeService/ListVolumes", request)["volumes"]
+    found = [volume for volume in found if params["name"] in (None, volume["name"])]
+    return {"changed": False, "volumes": found, "msg": counted(len(found), "volume")}
 
 
 def ensure(client, params, check_mode):

@@ -425,16 +425,22 @@ EXAMPLES = r"""
     autostart_order: 1
     autostart_delay: 30
 
-- name: Make another one like it, once it is off
+- name: Detach the volume, and stop it
   blixard.core.blixard_vm:
-    name: web2
+    name: web1
+    disks: []
+    state: stopped
+
+- name: Make another one like it
+  blixard.core.blixard_vm:
+    name: web3
     clone_of: web1
     memory: 512MiB
     state: started
 
 - name: Rename it
   blixard.core.blixard_vm:
-    name: web2
+    name: web3
     new_name: shop
 
 - name: Give it to another team

@@ -1,0 +1,96 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Makes VMs of archives and of libvirt domains that somebody else defined."""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._http import file_size
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
+from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
+
+SILENCE_SECONDS = 300.0
+"""The node syncs and examines the disk without a word."""
+
+
+def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
+    """Make a VM of the archive at `path`, unless one has the name."""
+    request = dict(_sizes(params), name=params["name"], **_beginning(params))
+
+    def make() -> dict:
+        size = file_size(params["path"])
+        return {} if check_mode else client.upload("VmService/ImportVm", request, params["path"], size)
+
+    return _once(client, params, check_mode, {"archive": params["path"]}, make)
+
+
+def adopt(client: Client, params: dict, check_mode: bool) -> dict:
+    """Make a VM of a domain, unless one has the name; or discard what is left of a VM."""
+    if params["state"] == "discarded":
+        return _discard(client, params["domain"], check_mode)
+    sizes = _sizes(params)
+    request = {"domain": params["domain"], "spec": dict(sizes, name=params["name"]), "update_mask": list(sizes)}
+
+    def make() -> dict:
+        if not check_mode:
+            return client.final("VmService/AdoptVm", dict(request, **_beginning(params)), SILENCE_SECONDS)
+        domain = _domain(client, params["domain"])
+        if domain is None:
+            raise ApiError("not_found", f"this node has no domain {params['domain']}", field="domain")
+        # A task before this one may shut the domain down.
+        return {"warnings": [f"domain {domain['name']}: {domain['problem']}"] if domain["problem"] else []}
+
+    return _once(client, params, check_mode, {"domain": params["domain"]}, make)
+
+
+def domains(client: Client, params: dict) -> dict:
+    """The node's domains that are no VMs of the cluster."""
+    found = client.call("VmService/ListForeignDomains", {})["domains"]
+    found = [domain for domain in found if params["name"] in (None, domain["name"])]
+    return {"changed": False, "domains": found, "msg": counted(len(found), "domain")}
+
+
+def _domain(client: Client, name: str) -> dict | None:
+    return next(iter(domains(client, {"name": name})["domains"]), None)
+
+
+def _discard(client: Client, name: str, check_mode: bool) -> dict:
+    domain = _domain(client, name)
+    if domain and not domain["left_over"]:
+        message = f"{name} was not made by Blixard, and is not removed by it: use virsh undefine"
+        raise ApiError("failed_precondition", message, field="domain")
+    if domain and not check_mode:
+        client.call("VmService/DiscardForeignDomain", {"domain": name})
+    return dict(change(f"domain {name}", domain, None, check_mode), vm=None)
+
+
+def _sizes(params: dict) -> dict:
+    sizes = {f"{option}_mib": mib(option, params[option]) for option in ("memory", "disk") if params[option]}
+    return sizes if params["vcpus"] is None else dict(sizes, vcpus=params["vcpus"])
+
+
+def _beginning(params: dict) -> dict:
+    return {"power": "running" if params["start"] else "stopped", "tenant": params["tenant"] or ""}
+
+
+def _once(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:
+    name = params["name"]
+    vm = find(client, name)
+    if vm is not None:
+        return {"changed": False, "vm": vm, "msg": f"vm {name} exists already"}
+    with naming({"spec.name": "name"}):
+        reply = make()
+    result = change(f"vm {name}", None, dict(source, start=params["start"], **_sizes(params)), check_mode)
+    result.update(vm=reply.get("vm"), warnings=reply.get("warnings", []))
+    if params["wait"] and not check_mode:
+        try:
+            result["vm"] = wait_until(client, params, "running" if params["start"] else "defined")
+        except ApiError as error:
+            raise error.after(result)
+    return result

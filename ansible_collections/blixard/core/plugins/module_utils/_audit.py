@@ -1,0 +1,54 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Reads and verifies the audit log."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from typing import Iterator
+
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds
+
+SILENCE_SECONDS = 300.0
+"""A node may read its whole log before the first record matches."""
+
+
+def info(client: Client, params: dict) -> dict:
+    """The newest records that match all the filters. :raises ApiError: where a verified chain is broken."""
+    if params["limit"] < 1:
+        raise ApiError("invalid_argument", "must be 1 or more", field="limit")
+    request = {option: params[option] or "" for option in ("vm", "tenant", "method", "result")}
+    request["principal"] = params["who"] or ""
+    for option in ("since", "until"):
+        if params[option]:
+            request[f"{option}_ms"] = max(1, int((time.time() - seconds(option, params[option])) * 1000))
+
+    def collect(items: Iterator[dict]) -> dict:
+        events: deque = deque(maxlen=params["limit"])
+        matched, unread = 0, []
+        for item in items:
+            if item["event"]["chain"]:
+                matched += 1
+                events.append(item["event"])
+            else:  # stands for a node that did not answer
+                unread.append(item["event"]["resource"].partition("/")[2])
+        return {"changed": False, "events": list(events), "matched": matched, "unread_nodes": unread}
+
+    with naming({"principal": "who", "since_ms": "since", "until_ms": "until"}):
+        result = client.stream("AuditService/ListAuditEvents", request, collect, SILENCE_SECONDS)
+    result["msg"] = counted(result["matched"], "record")
+    if result["matched"] > params["limit"]:
+        result["msg"] += f", of which the newest {params['limit']} are returned"
+    result["warnings"] = [f"no answer from {node}: calls that it denied are missing" for node in result["unread_nodes"]]
+    if params["verify"]:
+        result["chains"] = client.call("AuditService/VerifyAudit", {}, max(client.timeout, SILENCE_SECONDS))["chains"]
+        for one in result["chains"]:
+            if one["problem"]:
+                message = f"the audit log is broken: {one['name']}: {one['problem']}"
+                raise ApiError("failed_precondition", message).after(result)
+    return result

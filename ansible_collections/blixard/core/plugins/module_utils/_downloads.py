@@ -1,0 +1,164 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Writes what the API streams to local files: backups of the state, VM archives and images."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import io
+import json
+import os
+import socket
+import tarfile
+from contextlib import closing
+from itertools import chain
+from typing import BinaryIO, Iterable, Iterator
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._files import replacing, writing
+from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256
+
+SILENCE_SECONDS = 300.0
+"""The node reads and hashes a whole disk before it sends the first byte."""
+_ZEROS = bytes(1 << 20)
+_HEAD_BYTES = 2 << 20
+"""More than the sums and the specification at the beginning of a VM archive can be."""
+_BACKUP_HEAD = b"blixard backup 1\n"
+
+
+def backup(client: Client, params: dict, check_mode: bool) -> dict:
+    """Write the replicated state to `dest`, unless that has the same."""
+    dest = params["dest"]
+    before = _described(dest)
+    if before and not params["force"]:
+        return _result(dest, before, before, check_mode)
+    content = client.stream("MemberService/BackupState", {}, lambda parts: b"".join(map(_data, parts)))
+    line, _newline, snapshot = content[len(_BACKUP_HEAD) :].partition(b"\n")
+    if content.startswith(_BACKUP_HEAD) and hashlib.sha256(snapshot).hexdigest().encode() != line:
+        raise ApiError("internal", "the backup arrived incomplete or damaged")
+    after = {"size": len(content), "sha256": hashlib.sha256(content).hexdigest()}
+    if after != before and not check_mode:
+        with replacing(dest) as target:
+            target.write(content)
+    return _result(dest, before, after, check_mode)
+
+
+def image(client: Client, params: dict, check_mode: bool) -> dict:
+    """Write an image to `dest`, unless that has the same bytes."""
+    dest = params["dest"]
+    before = _described(dest)
+    if before and not params["force"]:
+        return _result(dest, before, before, check_mode)
+    request = {"name": params["name"], "version": params["version"] or ""}
+    try:
+        found = client.call("VmImageService/GetVmImage", request)["image"]
+    except ApiError as error:
+        if not check_mode:
+            raise
+        return error.foreseen(dest)
+    after = {"size": found["size_bytes"], "sha256": found["sha256"]}
+
+    def receive(extents: Iterator[dict]) -> None:
+        with replacing(dest) as target:
+            _verify(_write(extents, target, dest), after["sha256"], "the image")
+
+    if after != before and not check_mode:
+        request["version"] = found["version"]  # the newest may be another one by now
+        client.stream("VmImageService/ExportVmImage", request, receive, SILENCE_SECONDS)
+    return dict(_result(dest, before, after, check_mode), image=found)
+
+
+def vm(client: Client, params: dict, check_mode: bool) -> dict:
+    """Write a VM's archive to `dest`, unless that has the same disk and specification."""
+    dest = params["dest"]
+    before = _archive_at(dest)
+    if before and not params["force"]:
+        return _result(dest, before, before, check_mode)
+
+    def receive(parts: Iterator[dict]) -> dict:
+        first = next((part for part in parts if part["total_bytes"]), None)
+        if first is None:
+            raise ApiError("internal", "the node sent no archive")
+        after = _archive(_data(first), first["total_bytes"])
+        if after != before and not check_mode:
+            seen = [first]
+            with replacing(dest) as target:
+                written = _write(chain([first], _keeping_last(parts, seen)), target, dest)
+                _verify(written, seen[0]["sha256"], "the archive")
+        return after
+
+    try:
+        after = client.stream("VmService/ExportVm", {"name": params["name"]}, receive, SILENCE_SECONDS)
+    except ApiError as error:
+        if not check_mode:
+            raise
+        if (error.code, error.field) != ("failed_precondition", "name"):
+            return error.foreseen(dest)
+        warning = f"{error.message}. Check mode takes it that a task before this one sees to that"
+        return {"changed": True, "msg": f"{dest} would be written", "warnings": [warning]}
+    return _result(dest, before, after, check_mode)
+
+
+def _keeping_last(parts: Iterator[dict], last: list[dict]) -> Iterator[dict]:
+    for part in parts:
+        last[0] = part
+        yield part
+
+
+def _data(part: dict) -> bytes:
+    return base64.b64decode(part["data"])
+
+
+def _write(extents: Iterable[dict], target: BinaryIO, dest: str) -> str:
+    """Write extents, with holes for their zeros; the SHA-256 of it all."""
+    digest = hashlib.sha256()
+    for extent in extents:
+        data = _data(extent)
+        for at in range(0, extent["zeros"], len(_ZEROS)):
+            digest.update(memoryview(_ZEROS)[: extent["zeros"] - at])
+        digest.update(data)
+        with writing(dest):  # or the client would blame its connection
+            target.seek(extent["zeros"], os.SEEK_CUR)
+            target.write(data)
+    with writing(dest):
+        target.truncate()
+    return digest.hexdigest()
+
+
+def _verify(sha256: str, expected: str, what: str) -> None:
+    if sha256 != expected:
+        raise ApiError("internal", f"{what} arrived incomplete or damaged")
+
+
+def _described(path: str) -> dict | None:
+    if not os.path.isfile(path):
+        return None
+    with naming({"path": "dest"}):
+        return {"size": os.path.getsize(path), "sha256": file_sha256(path)}
+
+
+def _archive_at(path: str) -> dict | None:
+    if not os.path.isfile(path):
+        return None
+    with writing(path), open(path, "rb") as source:
+        return _archive(source.read(_HEAD_BYTES), os.fstat(source.fileno()).st_size)
+
+
+def _archive(head: bytes, size: int) -> dict:
+    """What tells two archives apart, from their first bytes. Each also has the time of its export."""
+    try:
+        with closing(tarfile.open(fileobj=io.BytesIO(head), mode="r:")) as archive:
+            sums, manifest = (archive.extractfile(archive.next()).read() for _member in range(2))
+        disks = [line.split()[0] for line in sums.decode().splitlines() if not line.endswith("vm.json")]
+        return {"size": size, "disk_sha256": " ".join(disks), "spec": json.loads(manifest)["spec"]}
+    except (tarfile.TarError, AttributeError, IndexError, KeyError, TypeError, ValueError):
+        return {"size": size}  # some other file
+
+
+def _result(dest: str, before: dict | None, after: dict, check_mode: bool) -> dict:
+    return dict(change(f"{dest} on {socket.gethostname()}", before, after, check_mode), dest=dest, **after)

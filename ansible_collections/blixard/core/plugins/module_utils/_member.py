@@ -1,0 +1,74 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Sets what a node is to the cluster's log: its role, whether it leads, whether it belongs at all."""
+
+from __future__ import annotations
+
+import time
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+
+LOOK_SECONDS = 0.2
+"""The API has no call that waits for a member."""
+
+
+def ensure(client: Client, params: dict, check_mode: bool) -> dict:
+    """The task's result. :raises ApiError: as the API does."""
+    name = params["name"]
+    member = _member(client, name)
+    if params["state"] == "absent":
+        if member and not check_mode:
+            request = {"name": name, "data_lost": params["data_lost"]}
+            client.call("MemberService/RemoveMember", request, params["wait_timeout"])
+        return dict(change(f"member {name}", member and _shown(member), None, check_mode), member=None)
+    if member is None:
+        missing = ApiError("not_found", f"{name} is no member: blixard.core.bootstrap adds hosts", field="name")
+        if check_mode:
+            return missing.foreseen(f"member {name}")
+        raise missing
+    wanted = {"role": params["role"] or member["role"], "leads": params["leader"] or member["leads"]}
+    if wanted["role"] != "voter":
+        if params["leader"]:
+            raise ApiError("invalid_argument", f"only a voter can lead: give {name} that role", field="leader")
+        wanted["leads"] = False
+    result = dict(change(f"member {name}", _shown(member), wanted, check_mode), member=member)
+    if check_mode:
+        return result
+    if wanted["role"] != member["role"]:
+        client.call("MemberService/SetMemberRole", {"name": name, "role": wanted["role"]})
+    try:
+        if params["role"] and params["wait"] or params["leader"]:
+            member = _settled(client, name, params["wait_timeout"])
+        if params["leader"] and not member["leads"]:
+            client.call("MemberService/TransferLeadership", {"name": name})
+    except ApiError as error:
+        raise error.after(result)
+    return dict(result, member=_member(client, name))
+
+
+def _member(client: Client, name: str) -> dict | None:
+    members = client.call("MemberService/ListMembers", {})["members"]
+    return next((member for member in members if member["name"] == name), None)
+
+
+def _shown(member: dict) -> dict:
+    return {"role": member["role"], "leads": member["leads"]}
+
+
+def _settled(client: Client, name: str, seconds: float) -> dict:
+    """The member once it has a vote, or none, as its role says: a new voter catches up first."""
+    end = time.monotonic() + seconds
+    while True:
+        member = _member(client, name)
+        if member is None:
+            raise ApiError("not_found", f"{name} was removed meanwhile", field="name")
+        if member["votes"] == (member["role"] == "voter"):
+            return member
+        if time.monotonic() >= end:
+            has = "still has its vote" if member["votes"] else "has no vote yet"
+            raise ApiError("deadline_exceeded", f"{name} {has} after {seconds:g} s; it is {member['state']}")
+        time.sleep(LOOK_SECONDS)

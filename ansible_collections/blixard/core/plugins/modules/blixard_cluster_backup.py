@@ -1,0 +1,89 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_cluster_backup
+short_description: Write the state of a Blixard cluster to a file
+version_added: "0.9.0"
+description:
+  - Writes the replicated state while everything runs, for C(blixardd --restore). It has the records of VMs, images,
+    volumes and members, and no secret in the clear.
+  - Disks, images and the directory C(/var/lib/blixard/pki) of a voter are not in it, and need a backup of their own.
+  - The task is changed if the state has changed since the file was written.
+options:
+  dest:
+    description:
+      - The file to write, on the machine where the call is made, see O(transport). Its directory must exist.
+      - It is verified by its checksum, gets mode 0600, and replaces an older file atomically.
+    type: path
+    required: true
+  force:
+    description: With V(false), an existing file is left as it is.
+    type: bool
+    default: true
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: full
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_vm_export
+  - module: blixard.core.blixard_image_export
+"""
+
+EXAMPLES = r"""
+- name: Back the state up, one file a day
+  blixard.core.blixard_cluster_backup:
+    dest: "state-{{ now(utc=true, fmt='%F') }}.backup"
+    force: false
+"""
+
+RETURN = r"""
+dest:
+  description: The file.
+  type: str
+  returned: success, unless check mode cannot compare
+size:
+  description: Its size in bytes.
+  type: int
+  returned: success, unless check mode cannot compare
+sha256:
+  description: Its SHA-256.
+  type: str
+  returned: success, unless check mode cannot compare
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: /srv/state.backup on node1 created
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import CLUSTER_BACKUP
+from ansible_collections.blixard.core.plugins.module_utils._downloads import backup
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **CLUSTER_BACKUP)
+    finish(module, backup, module.check_mode)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,97 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_domain_info
+short_description: List the libvirt domains that a Blixard node could adopt
+version_added: "0.9.0"
+description:
+  - Lists the domains of the node that is called that are no VMs of the cluster. This takes the role admin.
+options:
+  name:
+    description: Only the domain of this name.
+    type: str
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: N/A
+    details: This module changes nothing.
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_vm_adopt
+"""
+
+EXAMPLES = r"""
+- name: Find the domains that are not ours
+  blixard.core.blixard_domain_info:
+  register: found
+"""
+
+RETURN = r"""
+domains:
+  description: The matching domains.
+  type: list
+  returned: success
+  elements: dict
+  contains:
+    name:
+      description: Its name in libvirt.
+      type: str
+    uuid:
+      description: Its UUID.
+      type: str
+    vcpus:
+      description: Number of virtual CPUs.
+      type: int
+    memory_mib:
+      description: Memory in MiB.
+      type: int
+    macs:
+      description: MAC addresses of its network cards.
+      type: list
+      elements: str
+    disk_path:
+      description: Its root disk.
+      type: str
+    problem:
+      description: Why it cannot be adopted as it is. Empty if it can.
+      type: str
+    left_over:
+      description: Whether Blixard made it, for a VM that the cluster no longer has.
+      type: bool
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: 2 domains
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import DOMAIN_INFO
+from ansible_collections.blixard.core.plugins.module_utils._arrivals import domains
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **DOMAIN_INFO)
+    finish(module, domains)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,96 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_image_export
+short_description: Write an image of a Blixard cluster to a file
+version_added: "0.9.0"
+description:
+  - Writes the image's bytes as they are stored, with holes for zeros, unless the file has them already.
+options:
+  name:
+    description: Name of the image.
+    type: str
+    required: true
+  version:
+    description: Its version. By default the newest.
+    type: str
+  dest:
+    description:
+      - The file to write, on the machine where the call is made, see O(transport). Its directory must exist.
+      - It is verified by its checksum, gets mode 0600, and replaces an older file atomically.
+    type: path
+    required: true
+  force:
+    description: With V(false), an existing file is left as it is.
+    type: bool
+    default: true
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: full
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_image
+"""
+
+EXAMPLES = r"""
+- name: Keep a copy of the image
+  blixard.core.blixard_image_export:
+    name: debian
+    dest: debian.qcow2
+"""
+
+RETURN = r"""
+dest:
+  description: The file.
+  type: str
+  returned: success, unless check mode cannot compare
+size:
+  description: Its size in bytes.
+  type: int
+  returned: success, unless check mode cannot compare
+sha256:
+  description: Its SHA-256.
+  type: str
+  returned: success, unless check mode cannot compare
+image:
+  description: The image, with the keys of RV(blixard.core.blixard_image#module:image).
+  type: dict
+  returned: success, if the image was looked up
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: debian.qcow2 on node1 created
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE_EXPORT
+from ansible_collections.blixard.core.plugins.module_utils._downloads import image
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **IMAGE_EXPORT)
+    finish(module, image, module.check_mode)
+
+
+if __name__ == "__main__":
+    main()

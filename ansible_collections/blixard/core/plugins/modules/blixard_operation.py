@@ -1,0 +1,98 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_operation
+short_description: Cancel or resolve an operation of a Blixard cluster
+version_added: "0.9.0"
+description:
+  - Ends a move, a drain or a balancing that is under way. One that is over is left as it is.
+options:
+  id:
+    description: Id of the operation.
+    type: str
+    required: true
+  state:
+    description:
+      - V(cancelled) stops it. A VM that has been switched to its new node stays there.
+      - V(resolved) lets a guest go on that waits, paused, at its new node for word from a host that is gone.
+    type: str
+    choices: [cancelled, resolved]
+    required: true
+  host_is_off:
+    description: Says that the old host is known to be off. O(state=resolved) needs it, or the guest could run twice.
+    type: bool
+    default: false
+  wait:
+    description: Wait until the operation is over.
+    type: bool
+    default: true
+  wait_timeout:
+    description: Seconds to wait before the task fails.
+    type: float
+    default: 300.0
+attributes:
+  check_mode:
+    support: partial
+    details: Shows the change, but not whether the cluster would refuse it.
+  diff_mode:
+    support: full
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_operation_info
+  - module: blixard.core.blixard_operation_wait
+"""
+
+EXAMPLES = r"""
+- name: Find what is under way
+  blixard.core.blixard_operation_info:
+    running: true
+  register: found
+
+- name: Cancel it
+  blixard.core.blixard_operation:
+    id: "{{ item }}"
+    state: cancelled
+  loop: "{{ found.operations | map(attribute='id') }}"
+"""
+
+RETURN = r"""
+operation:
+  description: The operation, with the keys of RV(blixard.core.blixard_operation_info#module:operations).
+  type: dict
+  returned: success
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: operation 0000002a is cancelled
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import OPERATION
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._operation import ensure
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **OPERATION)
+    finish(module, ensure, module.check_mode)
+
+
+if __name__ == "__main__":
+    main()

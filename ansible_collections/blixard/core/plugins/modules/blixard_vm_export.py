@@ -1,0 +1,101 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_vm_export
+short_description: Write a virtual machine of a Blixard cluster to an archive
+version_added: "0.9.0"
+description:
+  - Writes a VM that is off as a tar archive with its specification and its root disk, which needs no image.
+    User-data is not in it.
+  - An archive with the same specification and disk is left as it is. To compare them the node reads the whole disk,
+    in check mode too.
+options:
+  name:
+    description: Name of the VM.
+    type: str
+    required: true
+  dest:
+    description:
+      - The file to write, on the machine where the call is made, see O(transport). Its directory must exist.
+      - It is verified by its checksum, gets mode 0600, and replaces an older file atomically.
+    type: path
+    required: true
+  force:
+    description: With V(false), an existing file is left as it is.
+    type: bool
+    default: true
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: full
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_vm_import
+"""
+
+EXAMPLES = r"""
+- name: Stop the VM
+  blixard.core.blixard_vm:
+    name: web1
+    state: stopped
+
+- name: Write its archive
+  blixard.core.blixard_vm_export:
+    name: web1
+    dest: web1.tar
+"""
+
+RETURN = r"""
+dest:
+  description: The file.
+  type: str
+  returned: success, unless check mode cannot compare
+size:
+  description: Its size in bytes.
+  type: int
+  returned: success, unless check mode cannot compare
+disk_sha256:
+  description: SHA-256 of the disk in the archive.
+  type: str
+  returned: success, if the file is an archive
+spec:
+  description: The specification in the archive.
+  type: dict
+  returned: success, if the file is an archive
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: web1.tar on node1 created
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_EXPORT
+from ansible_collections.blixard.core.plugins.module_utils._downloads import vm
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **VM_EXPORT)
+    finish(module, vm, module.check_mode)
+
+
+if __name__ == "__main__":
+    main()

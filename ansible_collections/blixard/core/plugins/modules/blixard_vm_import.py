@@ -1,0 +1,103 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_vm_import
+short_description: Make a virtual machine of an archive in a Blixard cluster
+version_added: "0.9.0"
+description:
+  - Makes a VM of an archive that M(blixard.core.blixard_vm_export) or C(blixard vm export) wrote, unless a VM has the
+    name. From then on M(blixard.core.blixard_vm) manages it.
+  - Its disk becomes an image of the cluster. Its network cards get new MAC addresses.
+options:
+  name:
+    description: Name of the new VM.
+    type: str
+    required: true
+  path:
+    description: The archive, on the machine where the call is made, see O(transport).
+    type: path
+    required: true
+  tenant:
+    description: The tenant that the new VM belongs to, as O(blixard.core.blixard_vm#module:tenant).
+    type: str
+  vcpus:
+    description: Number of virtual CPUs, instead of the archive's.
+    type: int
+  memory:
+    description: Memory, such as V(2GiB), instead of the archive's.
+    type: str
+  disk:
+    description: A larger size for the root disk, such as V(20GiB).
+    type: str
+  start:
+    description: Start the new VM. One that exists already is left as it is.
+    type: bool
+    default: false
+  wait:
+    description: Wait until the new VM is defined on its node, or with O(start) until it runs.
+    type: bool
+    default: true
+  wait_timeout:
+    description: Seconds to wait before the task fails.
+    type: float
+    default: 300.0
+attributes:
+  check_mode:
+    support: partial
+    details: Checks that the file can be read, not what is in it.
+  diff_mode:
+    support: full
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_vm_export
+  - module: blixard.core.blixard_vm_adopt
+"""
+
+EXAMPLES = r"""
+- name: Make a second VM of the archive
+  blixard.core.blixard_vm_import:
+    name: web2
+    path: web1.tar
+"""
+
+RETURN = r"""
+vm:
+  description: The VM, with the keys of RV(blixard.core.blixard_vm#module:vm). Null while there is none.
+  type: dict
+  returned: success
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: vm web2 created
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_IMPORT
+from ansible_collections.blixard.core.plugins.module_utils._arrivals import import_vm
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **VM_IMPORT)
+    finish(module, import_vm, module.check_mode)
+
+
+if __name__ == "__main__":
+    main()

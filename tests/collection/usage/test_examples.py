@@ -1,0 +1,102 @@
+"""The examples of each module and of the lookup run as they are written, on three daemons."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+from collections.abc import AsyncIterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+import yaml
+from aiohttp import web
+from msgspec.structs import replace
+
+from blixard.config import settings as s
+from blixard.model.foreign import ForeignDomain
+from blixard.vm.fake import agent
+from tests.collection import test_rolling_live
+from tests.collection.conftest import ROOT, Play
+from tests.collection.modules.conftest import Task, result_of
+from tests.collection.test_rolling_live import Cluster
+
+PLUGINS = ROOT / "ansible_collections/blixard/core/plugins"
+FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
+DISK = b"\1" * 2**20
+MAKE_THEIR_VMS = {"blixard_vm", "blixard_vms"}
+
+
+def examples(file: Path) -> str:
+    return re.search(r'^EXAMPLES = r?"""(.*?)"""', file.read_text(), re.M | re.S)[1]
+
+
+@pytest.fixture(autouse=True)
+def hosts_as_described(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    plain = test_rolling_live.settings
+
+    def settings(root: Path, name: str, **cluster: object) -> s.Settings:
+        made = plain(root, name, **cluster)
+        return replace(
+            made,
+            node=replace(made.node, labels={"zone": "b"}),
+            networks={"lan": s.Network(bridge="br0")},
+            images=s.Images(import_dirs=(str(tmp_path),), allow_addresses=("127.0.0.1/32",)),
+        )
+
+    monkeypatch.setattr(test_rolling_live, "settings", settings)
+    # Real guests run real programs in tests/e2e.
+    for program, like in {"uname": "echo", "sh": "true", "test": "false"}.items():
+        monkeypatch.setitem(agent._PROGRAMS, program, agent._PROGRAMS[like])
+
+
+@pytest.fixture
+async def vendor() -> AsyncIterator[str]:
+    """A server that has the same disk at every path; its address."""
+
+    async def disk(request: web.Request) -> web.Response:
+        return web.Response(body=DISK)
+
+    app = web.Application()
+    app.router.add_get("/{path:.*}", disk)
+    runner = web.AppRunner(app)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0).start()
+    yield f"http://127.0.0.1:{runner.addresses[0][1]}"
+    await runner.cleanup()
+
+
+def furnish(task: Task, module: str, directory: Path) -> None:
+    """What the examples take for granted."""
+    (directory / "images").mkdir()
+    for name in ("images/tiny-debian.qcow2", "debian-13.1.qcow2"):
+        (directory / name).write_bytes(DISK)
+    for name in ("tiny-debian", "desktop", "drivers", "debian"):
+        task("image", name=name, tenant="shared", path=str(directory / "debian-13.1.qcow2"))
+    vm = partial(task, "vm", image="tiny-debian:1", memory=128, node="node1")
+    vm(name="db1", state="stopped")
+    if module == "blixard_vm_import":
+        task("vm_export", name="db1", dest=str(directory / "web1.tar"))
+    if module not in MAKE_THEIR_VMS:
+        vm(name="web1", state="started", labels={"tier": "web"})
+    task("vms", vms=[{"name": "db1", "node": "*"}])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
+async def test_the_examples_run(
+    file: Path, cluster: Cluster, play: Play, vendor: str, tmp_path: Path
+) -> None:
+    endpoint = cluster.endpoints["node1"]
+    await asyncio.to_thread(furnish, partial(result_of, endpoint=endpoint), file.stem, tmp_path)
+    cluster.backend("node1").foreigners.append(
+        ForeignDomain(name="old", vcpus=1, memory_mib=64, disk_path=f"{tmp_path}/debian-13.1.qcow2")
+    )
+    text = re.sub(r"https?://[^/\s]+", vendor, examples(file))
+    text = re.sub(r"\b[0-9a-f]{64}\b", hashlib.sha256(DISK).hexdigest(), text)
+    text = text.replace("/var/lib/blixard/import", str(tmp_path))
+    text = re.sub(r"wait_for_console: .*", "wait_for: [agent]", text)  # fake guests run no scripts
+    tasks = yaml.safe_load(text)
+    done = await asyncio.to_thread(play, tasks, BLIXARD_ENDPOINT=endpoint)
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr
