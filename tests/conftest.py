@@ -8,13 +8,14 @@ import signal
 import sys
 import zlib
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support.daemon import DaemonProcess, scratch_directory
+from tests.support.daemon import DaemonProcess, forking, scratch_directory
 
 # Hundreds of processes load the same code, among them every daemon: what one of them has compiled
 # is kept for the others, whatever the shell says.
@@ -110,6 +111,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.skip(reason="a long suite: --long runs it"))
         if "slow" in item.keywords and config.getoption("--fast"):
             item.add_marker(pytest.mark.skip(reason="left out by --fast"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def forked_daemons(pytestconfig: pytest.Config) -> Iterator[None]:
+    """With --long there is time for each daemon to import its code."""
+    with nullcontext() if pytestconfig.getoption("--long") else forking():
+        yield
 
 
 class Daemons:

@@ -15,6 +15,7 @@ Everything blocks; in a coroutine use asyncio.to_thread. The log is JSON: `log` 
 from __future__ import annotations
 
 import fcntl
+import itertools
 import json
 import os
 import select
@@ -30,6 +31,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.fork_server import Fork, ForkServer
+
 ROOT = Path(__file__).parents[2]
 START_SECONDS = 120.0
 STOP_SECONDS = 60.0
@@ -37,6 +40,23 @@ ANY_PORT = "127.0.0.1:0"
 SCRATCH_PREFIX = "bxd-"
 
 _PROGRAM = "from blixard.daemon.main import main\nmain()\n"
+_IMPORTED = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.vm.fake.backend")
+_fork_servers: Iterator[ForkServer | None] = itertools.repeat(None)
+
+
+@contextmanager
+def forking() -> Iterator[None]:
+    """Within it, this checkout's daemons without a prelude start as forks, which is cheaper."""
+    global _fork_servers  # noqa: PLW0603 - daemons are made in many places, and none has to know
+    # Two, so that the members of a cluster differ in their hash seeds, as on real hosts.
+    servers = [ForkServer(ROOT, _IMPORTED) for _ in range(2)]
+    before, _fork_servers = _fork_servers, itertools.cycle(servers)
+    try:
+        yield
+    finally:
+        _fork_servers = before
+        for server in servers:
+            server.close()
 
 
 @contextmanager
@@ -106,7 +126,7 @@ class DaemonProcess:
             "log.format": "json",
             **(settings or {}),
         }
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: subprocess.Popen[bytes] | Fork | None = None
         self._notifications: socket.socket | None = None
 
     def start(self) -> None:
@@ -124,10 +144,14 @@ class DaemonProcess:
         self._notifications.bind(str(path))
         environment = {k: v for k, v in os.environ.items() if not k.startswith("BLIXARD_")}
         environment |= {"PYTHONPATH": str(self.program), "NOTIFY_SOCKET": str(path)}
+        server = next(_fork_servers) if self.program is ROOT and not self.prelude else None
         with self.log_path.open("ab") as log:
-            self._process = subprocess.Popen(
-                self.command(), cwd=self.program, env=environment, stdout=log, stderr=log
-            )
+            if server:
+                self._process = server.run(self.command(), environment, log.fileno())
+            else:
+                self._process = subprocess.Popen(
+                    self.command(), cwd=self.program, env=environment, stdout=log, stderr=log
+                )
 
     def command(self) -> list[str]:
         """The command line."""
@@ -170,7 +194,7 @@ class DaemonProcess:
         finally:
             os.close(pidfd)
 
-    def running(self) -> subprocess.Popen[bytes]:
+    def running(self) -> subprocess.Popen[bytes] | Fork:
         """The process. :raises AssertionError: where none was started."""
         assert self._process is not None, "the daemon was not started"
         return self._process
