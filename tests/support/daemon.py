@@ -40,23 +40,27 @@ ANY_PORT = "127.0.0.1:0"
 SCRATCH_PREFIX = "bxd-"
 
 _PROGRAM = "from blixard.daemon.main import main\nmain()\n"
-_IMPORTED = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.vm.fake.backend")
-_fork_servers: Iterator[ForkServer | None] = itertools.repeat(None)
+_OURS = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.vm.fake.backend")
+_LIBRARIES = ("aiohttp.web", "aioquic.asyncio", "cedarpy", "grpc.aio", "prometheus_client", "yaml")
+_fork_servers: list[ForkServer] = []
+_starts = itertools.count()
 
 
 @contextmanager
 def forking() -> Iterator[None]:
-    """Within it, this checkout's daemons without a prelude start as forks, which is cheaper."""
-    global _fork_servers  # noqa: PLW0603 - daemons are made in many places, and none has to know
-    # Two, so that the members of a cluster differ in their hash seeds, as on real hosts.
-    servers = [ForkServer(ROOT, _IMPORTED) for _ in range(2)]
-    before, _fork_servers = _fork_servers, itertools.cycle(servers)
+    """Within it, this checkout's daemons start as forks, which is cheaper."""
+    _fork_servers.extend(ForkServer(ROOT, modules) for modules in (_OURS, _OURS, _LIBRARIES))
     try:
         yield
     finally:
-        _fork_servers = before
-        for server in servers:
-            server.close()
+        while _fork_servers:
+            _fork_servers.pop().close()
+
+
+def _fork_server(prelude: str) -> ForkServer:
+    # A prelude may replace what our modules take from each other while they are imported. The
+    # other two take turns, so that members of a cluster differ in their hash seeds.
+    return _fork_servers[2 if prelude else next(_starts) % 2]
 
 
 @contextmanager
@@ -144,9 +148,9 @@ class DaemonProcess:
         self._notifications.bind(str(path))
         environment = {k: v for k, v in os.environ.items() if not k.startswith("BLIXARD_")}
         environment |= {"PYTHONPATH": str(self.program), "NOTIFY_SOCKET": str(path)}
-        server = next(_fork_servers) if self.program is ROOT and not self.prelude else None
         with self.log_path.open("ab") as log:
-            if server:
+            if _fork_servers and self.program is ROOT:
+                server = _fork_server(self.prelude)
                 self._process = server.run(self.command(), environment, log.fileno())
             else:
                 self._process = subprocess.Popen(
