@@ -51,6 +51,17 @@ once_more() {
     done
 }
 
+# show_failed LOG...: the end of what each failed leg wrote, once more. Whoever keeps only the end of
+# a run's output then has the reason too.
+show_failed() {
+    local line result name
+    for line in "${LEGS[@]}"; do
+        read -r result _ name <<<"$line"
+        if [ "$result" != FAILED ] || [ $# -eq 0 ]; then continue; fi
+        awk -v head="== $name" 'FNR == 1 || /^== / { within = $0 == head } within' "$@" | tail -n 60 | cut -c1-300
+    done
+}
+
 show_legs() {
     local line result seconds name passed=0 failed=0
     printf '\n%-8s %8s  %s\n' result seconds leg

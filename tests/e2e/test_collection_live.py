@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.daemon import ROOT, DaemonProcess
 
-pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
+pytestmark = [pytest.mark.libvirt, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
 def test_every_target_passes(node: DaemonProcess, guest_image: Path) -> None:
