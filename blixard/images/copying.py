@@ -7,7 +7,9 @@ import stat
 
 from blixard.images.extents import data_end, next_data
 from blixard.images.formats import HEADER_BYTES, MAX_VIRTUAL_SIZE_BYTES, probe
+from blixard.images.forms import STORED
 from blixard.images.importing import BUFFER_BYTES, Importer
+from blixard.images.preparing import form_of
 from blixard.model.errors import BlixardError, Code, invalid
 
 SLICE_BYTES = 32 * BUFFER_BYTES
@@ -16,10 +18,15 @@ for a prompt cancellation."""
 
 
 def precheck(
-    fd: int, declared_format: str, *, max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES
+    fd: int,
+    declared_format: str,
+    *,
+    max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
+    any_form: bool = False,
 ) -> int:
     """What a copy of the file will take on disk, going by the source's own allocation, in bytes.
 
+    :param any_form: it may be in a form that is not stored as it is.
     :raises BlixardError: INVALID_ARGUMENT when it is not a regular file, or `probe` refuses it:
         known before the first of many gigabytes is copied.
     :raises OSError: when it cannot be read.
@@ -27,12 +34,13 @@ def precheck(
     facts = os.fstat(fd)
     if not stat.S_ISREG(facts.st_mode):
         raise invalid("source", "the image source is not a regular file")
-    probe(
-        os.pread(fd, HEADER_BYTES, 0),
-        facts.st_size,
-        declared=declared_format,
-        max_virtual_size_bytes=max_virtual_size_bytes,
-    )
+    if not any_form or form_of(fd, declared_format) in STORED:
+        probe(
+            os.pread(fd, HEADER_BYTES, 0),
+            facts.st_size,
+            declared=declared_format,
+            max_virtual_size_bytes=max_virtual_size_bytes,
+        )
     return min(facts.st_size, facts.st_blocks * 512)
 
 

@@ -115,6 +115,12 @@ def probe(
             raise invalid("format", f"declared qcow2, but it begins with {header[:4].hex()!r}")
         # QEMU shows a raw file to the guest in whole sectors, the last one filled up with zeros.
         format_, virtual_size = ImageFormat.RAW, -(-size // SECTOR_BYTES) * SECTOR_BYTES
+    check_virtual_size(virtual_size, max_virtual_size_bytes)
+    return FormatFacts(format=format_, virtual_size_bytes=virtual_size)
+
+
+def check_virtual_size(virtual_size: int, max_virtual_size_bytes: int) -> None:
+    """:raises BlixardError: INVALID_ARGUMENT, field ``source``, for a disk of none or too many."""
     if virtual_size <= 0:
         raise invalid("source", "the image describes an empty disk: its virtual size is 0 bytes")
     if virtual_size > max_virtual_size_bytes:
@@ -123,7 +129,6 @@ def probe(
             f"the virtual size of {virtual_size} bytes is over the limit of "
             f"{max_virtual_size_bytes} bytes",
         )
-    return FormatFacts(format=format_, virtual_size_bytes=virtual_size)
 
 
 def _qcow2_size(header: bytes, size: int) -> int:

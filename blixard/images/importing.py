@@ -71,6 +71,8 @@ class Importer:
         self._buffers = [bytearray(BUFFER_BYTES) for _ in range(_BUFFERS)]
         self._hashing: list[tuple[Future[None], ...]] = [()] * _BUFFERS
         self._hashing_zeros: tuple[Future[None], ...] = ()
+        self.present_bytes = 0
+        """So much is in the file already: it is fed to be hashed, and not written again."""
         self._slot = 0
         self._filled = 0
         self._written = 0  # the file offset of the current buffer, always at a whole block
@@ -149,8 +151,9 @@ class Importer:
         self._hashing[self._slot] = self._hash(
             lambda: self._sha256.update(view[:length]), lambda: self._chunker.feed(view[:length])
         )
-        for start, stop in data_runs(view[:length]):
-            write_all(self._fd, view[start:stop], self._written + start)
+        if self._written + length > self.present_bytes:
+            for start, stop in data_runs(view[:length]):
+                write_all(self._fd, view[start:stop], self._written + start)
         self._written += length
         self._filled = 0
         self._slot = (self._slot + 1) % _BUFFERS

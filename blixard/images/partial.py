@@ -31,6 +31,11 @@ class PartialFile:
         self.importer = Importer(self._fd)
 
     @property
+    def fd(self) -> int:
+        """Its descriptor, until `discard`."""
+        return self._fd
+
+    @property
     def allocated_bytes(self) -> int:
         """What the file takes on disk so far."""
         return os.fstat(self._fd).st_blocks * 512
@@ -49,6 +54,11 @@ class PartialFile:
     def readable(self) -> int:
         """The file's descriptor, once everybody who is given it may open it to read."""
         os.fchmod(self._fd, IMAGE_MODE)
+        return self._fd
+
+    def lend(self) -> int:
+        """The file's descriptor, once everybody who is given it may open it to write."""
+        os.fchmod(self._fd, 0o666)  # nobody else can enter its directory
         return self._fd
 
     def publish(self, image: StoredImage) -> StoredImage:

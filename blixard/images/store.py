@@ -22,6 +22,7 @@ from blixard.images.formats import MAX_VIRTUAL_SIZE_BYTES, parse_declared_format
 from blixard.images.holding import Holds
 from blixard.images.layout import Layout, check_sha256, set_mark, sync_directory
 from blixard.images.partial import PartialFile, remove_stale
+from blixard.images.preparing import Preparer, Published
 from blixard.images.room import Room
 from blixard.images.space import Reservation
 from blixard.images.stored import StoredImage, read, read_all
@@ -56,6 +57,11 @@ class ImageStore:
         self._layout = Layout(root)
         self._room = Room(self._layout, max_bytes)
         self._holds = Holds(root)
+        self._preparer = Preparer(
+            root,
+            lambda declared: self._upload(None, 0, declared, "", None),
+            max_virtual_size_bytes=max_virtual_size_bytes,
+        )
 
     async def open(self) -> None:
         """Create the directories and remove what nobody needs any more; before anything else.
@@ -75,18 +81,25 @@ class ImageStore:
             await in_thread(prepare)
 
     async def begin(
-        self, *, size: int | None, declared_format: str = "", expected_sha256: str = ""
+        self,
+        *,
+        size: int | None,
+        declared_format: str = "",
+        expected_sha256: str = "",
+        published: Published | None = None,
     ) -> Upload | Comparison:
         """Start an upload; where an image of the expected hash is here, it is only compared.
 
         :param size: the bytes to come, or None when that is not known.
         :param declared_format: ``raw``, ``qcow2``, or ``""`` to go by the content.
         :param expected_sha256: the content's hash, or ``""`` to take any content.
+        :param published: where the bytes may have any form that disks are published in. The hash
+            is theirs then, and the declared format that of the image which is made of them.
         :raises BlixardError: INVALID_ARGUMENT; RESOURCE_EXHAUSTED when it cannot fit.
         """
         if size is not None and size < 0:
             raise invalid("size", f"{size} bytes is less than none")
-        return await self._begin(size, size or 0, declared_format, expected_sha256)
+        return await self._begin(size, size or 0, declared_format, expected_sha256, published)
 
     async def import_fd(
         self,
@@ -95,6 +108,7 @@ class ImageStore:
         declared_format: str = "",
         expected_sha256: str = "",
         progress: Progress | None = None,
+        published: Published | None = None,
     ) -> StoredImage:
         """Copy an open regular file into the store.
 
@@ -105,10 +119,13 @@ class ImageStore:
         with storage_errors(self.root, "read the image source"):
             needed = await in_thread(
                 lambda: precheck(
-                    fd, declared_format, max_virtual_size_bytes=self._max_virtual_size_bytes
+                    fd,
+                    declared_format,
+                    max_virtual_size_bytes=self._max_virtual_size_bytes,
+                    any_form=published is not None,
                 )
             )
-        upload = await self._begin(None, needed, declared_format, expected_sha256)
+        upload = await self._begin(None, needed, declared_format, expected_sha256, published)
         async with upload:
             await upload.copy_from(fd, progress)
             return await upload.commit()
@@ -243,11 +260,26 @@ class ImageStore:
         return await self._room.measured()
 
     async def _begin(
-        self, size: int | None, needed: int, declared_format: str, expected_sha256: str
+        self,
+        size: int | None,
+        needed: int,
+        declared_format: str,
+        expected_sha256: str,
+        published: Published | None,
     ) -> Upload | Comparison:
         parse_declared_format(declared_format)
         if expected_sha256 and await self._is_whole(check_sha256(expected_sha256)):
             return Comparison(expected_sha256, self.get, size=size, declared_format=declared_format)
+        return await self._upload(size, needed, declared_format, expected_sha256, published)
+
+    async def _upload(
+        self,
+        size: int | None,
+        needed: int,
+        declared_format: str,
+        expected_sha256: str,
+        published: Published | None,
+    ) -> Upload:
         reservation = Reservation()
         await self._room.reserve(reservation, needed)
         try:
@@ -267,6 +299,8 @@ class ImageStore:
             expected_sha256=expected_sha256,
             max_virtual_size_bytes=self._max_virtual_size_bytes,
             examine=self._examine,
+            preparer=self._preparer,
+            published=published,
         )
 
 

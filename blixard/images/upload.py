@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable
 from enum import Enum
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from blixard.aiokit.blocking import in_thread
+from blixard.images import forms
 from blixard.images.copying import FileCopy
 from blixard.images.failures import storage_errors
 from blixard.images.formats import HEADER_BYTES, probe
+from blixard.images.preparing import Preparer, Published, form_of
+from blixard.images.writeback import start_writeback
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.image import ImageFormat
 
@@ -39,6 +43,8 @@ class Upload:
     """Bytes for one image; made by `ImageStore.begin`, for one writer at a time.
 
     An async context manager: what was not committed at its end is removed.
+
+    :param published: None where the bytes have to be the image itself.
     """
 
     def __init__(
@@ -52,7 +58,11 @@ class Upload:
         expected_sha256: str,
         max_virtual_size_bytes: int,
         examine: Examine | None,
+        preparer: Preparer,
+        published: Published | None,
     ) -> None:
+        self._preparer = preparer
+        self._published = published
         self._room = room
         self._partial = partial
         self._reservation = reservation
@@ -63,6 +73,7 @@ class Upload:
         self._examine = examine
         self._header = b""
         self._state = _State.OPEN
+        self._is_gone = False
 
     async def write(self, data: bytes) -> None:
         """Take in the next bytes; a write that fails or is cancelled ends the upload.
@@ -113,6 +124,31 @@ class Upload:
                     progress(self._partial.importer.size, copy.size)
             await in_thread(copy.check_unchanged)
 
+    def lend(self) -> int:
+        """The empty file's descriptor, for a program in the sandbox to fill. Blocking."""
+        return self._partial.lend()
+
+    async def account(self) -> None:
+        """Have room promised for what that program has written.
+
+        :raises BlixardError: RESOURCE_EXHAUSTED.
+        """
+        self._reservation.written_bytes = allocated = self._partial.allocated_bytes
+        if (excess := allocated - self._reservation.promised_bytes) > 0:
+            await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
+
+    async def take_written(self, progress: Progress) -> None:
+        """Take in what that program has written, now that it has ended."""
+
+        def take_back() -> int:
+            fd = self._partial.readable()
+            self._partial.importer.present_bytes = os.fstat(fd).st_size
+            start_writeback(fd)  # the disk works while it is hashed
+            return fd
+
+        with storage_errors(self._room.root, "store an image"):
+            await self.copy_from(await in_thread(take_back), progress)
+
     async def commit(self) -> StoredImage:
         """Check what arrived and make it durable at its address; on failure, remove it.
 
@@ -149,19 +185,24 @@ class Upload:
             raise BlixardError(Code.FAILED_PRECONDITION, f"the upload is {self._state.value}")
 
     def _probe_early(self, data: bytes) -> None:
-        """Refuse after the first bytes, not after the last; only possible for a known size."""
-        if self._size is None:
+        """Refuse after the first bytes, not after the last, as far as they tell."""
+        wanted = HEADER_BYTES if self._size is None else min(HEADER_BYTES, self._size)
+        if len(self._header) >= wanted:
             return
-        wanted = min(HEADER_BYTES, self._size)
+        self._header += data[: wanted - len(self._header)]
         if len(self._header) < wanted:
-            self._header += data[: wanted - len(self._header)]
-            if len(self._header) == wanted:
-                probe(
-                    self._header,
-                    self._size,
-                    declared=self._declared_format,
-                    max_virtual_size_bytes=self._max_virtual_size_bytes,
-                )
+            return
+        if self._published is not None:
+            declared_raw = self._declared_format == ImageFormat.RAW
+            if forms.recognise(self._header, declared_raw=declared_raw) not in forms.STORED:
+                return
+        if self._size is not None:
+            probe(
+                self._header,
+                self._size,
+                declared=self._declared_format,
+                max_virtual_size_bytes=self._max_virtual_size_bytes,
+            )
 
     def _step(self, copy: FileCopy) -> int:
         copy.step()
@@ -173,20 +214,30 @@ class Upload:
         if self._size is not None and arrived < self._size:
             raise invalid("size", f"{self._size} bytes were announced, {arrived} arrived")
 
-        def examine() -> StoredImage:
-            sha256 = partial.importer.finish()
+        with storage_errors(self._room.root, "store an image", needed_bytes=arrived):
+            sha256 = await in_thread(partial.importer.finish)
+            form = forms.Form.RAW
+            if self._published is not None:
+                form = await in_thread(lambda: form_of(partial.fd, self._declared_format))
             if self._expected_sha256 and sha256 != self._expected_sha256:
                 raise invalid(
                     "sha256", f"expected {self._expected_sha256}, the content has {sha256}"
                 )
-            return partial.describe(
-                sha256,
-                declared_format=self._declared_format,
-                max_virtual_size_bytes=self._max_virtual_size_bytes,
+            if self._published is not None and form in forms.CONVERTED:
+                image, _ = await self._preparer.prepare(
+                    await in_thread(partial.readable),
+                    self._declared_format,
+                    self._published.progress,
+                    done_with=self._end,
+                )
+                return image
+            image = await in_thread(
+                lambda: partial.describe(
+                    sha256,
+                    declared_format=self._declared_format,
+                    max_virtual_size_bytes=self._max_virtual_size_bytes,
+                )
             )
-
-        with storage_errors(self._room.root, "store an image", needed_bytes=arrived):
-            image = await in_thread(examine)
             if image.format is ImageFormat.QCOW2 and self._examine is not None:
                 await self._examine(await in_thread(partial.readable))
             return await in_thread(lambda: partial.publish(image))
@@ -195,5 +246,8 @@ class Upload:
         if self._state is _State.OPEN:
             self._state = _State.ABORTED
         self._room.release(self._reservation)
+        if self._is_gone:
+            return
+        self._is_gone = True
         with storage_errors(self._room.root, "remove a partial image"):
             await in_thread(self._partial.discard)

@@ -12,10 +12,12 @@ util-linux's prlimit(1) and setpriv(1) do that between fork and exec; Python cod
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import pwd
 import shutil
-from collections.abc import Sequence
+import signal
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
 
@@ -71,6 +73,18 @@ class Ended:
     output: bytes
     errors: bytes
 
+    def as_os_error(self) -> OSError | None:
+        """The limit or the full disk that has ended it, if one has; time is a TimeoutError."""
+        if self.status in {-signal.SIGXCPU, -signal.SIGKILL}:
+            return TimeoutError()
+        for number in (errno.EFBIG, errno.ENOSPC, errno.EDQUOT):
+            # In English: the program has no locale.
+            if os.strerror(number).encode() in self.errors:
+                return OSError(number, os.strerror(number))
+        if self.status == -signal.SIGXFSZ:
+            return OSError(errno.EFBIG, os.strerror(errno.EFBIG))
+        return None
+
 
 class Sandbox:
     """Runs programs apart from this one.
@@ -89,11 +103,13 @@ class Sandbox:
         *,
         fds: Sequence[int] = (),
         limits: Limits = Limits(),
+        on_output: Callable[[bytes], None] | None = None,
     ) -> Ended:
         """Run a program to its end. A cancelled caller sees it dead.
 
         :param fds: descriptors that it inherits under the same numbers; `fd_path` names them.
             Whoever opens such a name again needs the rights to the file, not to its directory.
+        :param on_output: given its output as it comes.
         :raises FileNotFoundError: where the program, setpriv or prlimit is not installed.
         :raises TimeoutError: when it took longer than its wall-clock time; it is dead then.
         """
@@ -112,7 +128,7 @@ class Sandbox:
         assert process.stdout is not None and process.stderr is not None
         try:
             async with asyncio.timeout(limits.wall_seconds), asyncio.TaskGroup() as group:
-                output = group.create_task(_end_of(process.stdout, limits.output_bytes))
+                output = group.create_task(_end_of(process.stdout, limits.output_bytes, on_output))
                 errors = group.create_task(_end_of(process.stderr, limits.output_bytes))
                 status = await process.wait()
         finally:
@@ -182,9 +198,13 @@ def _found(program: str) -> str:
     return path
 
 
-async def _end_of(stream: asyncio.StreamReader, count: int) -> bytes:
+async def _end_of(
+    stream: asyncio.StreamReader, count: int, heard: Callable[[bytes], None] | None = None
+) -> bytes:
     """The last bytes of a stream; a flood costs no memory."""
     kept = b""
     while data := await stream.read(1 << 16):
         kept = (kept + data)[-count:]
+        if heard is not None:
+            heard(data)
     return kept

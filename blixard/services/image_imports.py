@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager
 
 from blixard.aiokit.blocking import in_thread
+from blixard.images.preparing import Published
 from blixard.images.source import open_beneath
 from blixard.images.stored import StoredImage
 from blixard.model import requests as r
@@ -45,6 +46,7 @@ class ImageImports:
                     size=request.size_bytes or None,
                     declared_format=_format(request.format),
                     expected_sha256=request.sha256,
+                    published=Published(),
                 )
                 async with upload:
                     async for data in body:
@@ -67,6 +69,7 @@ class ImageImports:
                         declared_format=_format(request.format),
                         expected_sha256=request.sha256,
                         progress=progress,
+                        published=Published(),
                     ),
                     name=f"import {request.path}",
                     total_bytes=os.fstat(fd).st_size,

@@ -71,7 +71,7 @@ async def test_upload_get_list_delete(empty: InProcessNode) -> None:
         (OTHER, {"version": "2", "size_bytes": 9999}, Code.INVALID_ARGUMENT, "size_bytes"),
         (b"", {"version": "2"}, Code.INVALID_ARGUMENT, ""),
         (OTHER, {"version": "2", "format": ImageFormat.QCOW2}, Code.INVALID_ARGUMENT, "format"),
-        (b"KDMV" + OTHER, {"version": "2"}, Code.INVALID_ARGUMENT, "format"),
+        (b"KDMV" + OTHER, {"version": "2"}, Code.INVALID_ARGUMENT, ""),
     ],
 )
 async def test_a_refused_upload_leaves_nothing(

@@ -1,0 +1,180 @@
+"""From a file as it was published to an image of the store: unpacked, converted, hashed.
+
+Each step is a program in the sandbox that writes one new file, and the file before it goes when it
+has ended. So an import never takes more room than the image and one copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import AsyncExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import spawn
+from blixard.images import foreign, forms
+from blixard.images.converting import Disk, convert
+from blixard.images.failures import storage_errors
+from blixard.images.formats import HEADER_BYTES
+from blixard.images.forms import Form
+from blixard.model.errors import invalid
+from blixard.model.sizes import format_bytes
+from blixard.security.sandbox import Limits, image_sandbox
+
+if TYPE_CHECKING:
+    from blixard.images.stored import StoredImage
+    from blixard.images.upload import Upload
+
+T = TypeVar("T")
+
+CONCURRENCY = 2
+GROWTH_MAX = 1000
+GROWN_BYTES_FREE = 8 << 30
+"""A file may become `GROWTH_MAX` times as long, or this long, whichever is more."""
+
+_LOOK_SECONDS = 0.1
+
+StepProgress = Callable[[str, int, int], None]
+"""Told what is being done to a file that has arrived, and the bytes done and in all."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Published:
+    """Says of a source that it may have any form that disks are published in."""
+
+    progress: StepProgress = lambda step, done, total: None
+
+
+def form_of(fd: int, declared_format: str) -> Form:
+    """The form of an open file. Blocking. :raises BlixardError: as `forms.recognise`."""
+    declared_raw = declared_format == Form.RAW
+    form = forms.recognise(os.pread(fd, HEADER_BYTES, 0), declared_raw=declared_raw)
+    if form is Form.RAW and not declared_raw and _is_fixed_vhd(fd):
+        return Form.VHD
+    return form
+
+
+def _is_fixed_vhd(fd: int) -> bool:
+    size = os.fstat(fd).st_size
+    last = os.pread(fd, foreign.SECTOR_BYTES, max(0, size - foreign.SECTOR_BYTES))
+    return foreign.is_fixed_vhd(last, size)
+
+
+class Preparer:
+    """Prepares files for one store, a few at a time.
+
+    :param blank: gives an empty file of the store, for an image of the declared format.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        blank: Callable[[str], Awaitable[Upload]],
+        *,
+        max_virtual_size_bytes: int,
+    ) -> None:
+        self._root = root
+        self._blank = blank
+        self._max_virtual_size_bytes = max_virtual_size_bytes
+        self._turns = asyncio.Semaphore(CONCURRENCY)
+
+    async def prepare(
+        self,
+        fd: int,
+        declared_format: str,
+        progress: StepProgress,
+        *,
+        done_with: Callable[[], Awaitable[None]],
+    ) -> tuple[StoredImage, str]:
+        """Store the disk that an open file holds; the image, and the file's layers in words.
+
+        :param done_with: awaited once the file is needed no more, before anything is stored. It
+            may remove the file, or refuse it.
+        :raises BlixardError: INVALID_ARGUMENT, field ``source`` or ``format``; as `Upload.commit`.
+        """
+        size = os.fstat(fd).st_size
+        limits = _limits(size)
+        async with self._turns, AsyncExitStack() as files:
+            with storage_errors(self._root, "unpack an image"), _within(limits, size):
+                disk = await in_thread(lambda: _disk(fd, declared_format))
+                layers = [disk.form.value]
+                if declared_format == Form.RAW:
+                    raise invalid(
+                        "format",
+                        f"declared raw, but the content is a {disk.form.name} disk, which is "
+                        "stored as qcow2: declare no format",
+                    )
+                result = await files.enter_async_context(await self._blank(declared_format))
+                await self._convert(disk, result, limits, progress)
+                await done_with()
+            await result.take_written(lambda done, total: progress("hashing", done, total or 0))
+            return await result.commit(), " in ".join(layers)
+
+    async def _convert(
+        self, disk: Disk, target: Upload, limits: Limits, progress: StepProgress
+    ) -> None:
+        progress("converting", 0, disk.size)
+        work = convert(
+            image_sandbox(),
+            disk,
+            await in_thread(target.lend),
+            limits=limits,
+            max_virtual_size_bytes=self._max_virtual_size_bytes,
+            progress=lambda done: progress("converting", done, disk.size),
+        )
+        await _watched(work, target.account)
+
+
+def _disk(fd: int, declared_format: str) -> Disk:
+    form, size = form_of(fd, declared_format), os.fstat(fd).st_size
+    if form is Form.VHD and os.pread(fd, len(b"conectix"), 0) != b"conectix":
+        return Disk(fd=fd, form=form, size=size - foreign.SECTOR_BYTES, is_bare=True)
+    return Disk(fd=fd, form=form, size=size)
+
+
+def _limits(size: int) -> Limits:
+    """What a program may take for a file of that length: a second for each MiB, and some."""
+    seconds = 600 + (size >> 20)
+    return Limits(
+        cpu_seconds=seconds,
+        wall_seconds=6 * seconds,
+        memory_bytes=3 << 30,  # zstd --long=31 takes two
+        file_bytes=max(GROWN_BYTES_FREE, GROWTH_MAX * size),
+    )
+
+
+@contextmanager
+def _within(limits: Limits, size: int) -> Iterator[None]:
+    """Say which limit a program has met."""
+    remedy = "if you trust it, make a raw or qcow2 file of it yourself, and import that"
+    try:
+        yield
+    except TimeoutError as error:
+        raise invalid("source", f"the file takes too long to unpack: {remedy}") from error
+    except OSError as error:
+        if error.errno != errno.EFBIG:
+            raise
+        raise invalid(
+            "source",
+            f"the file of {format_bytes(size)} unpacks to more than "
+            f"{format_bytes(limits.file_bytes)}, the limit for its size: {remedy}",
+        ) from error
+
+
+async def _watched(work: Coroutine[Any, Any, T], look: Callable[[], Awaitable[None]]) -> T:
+    """The result of a work. It is ended where `look`, awaited again and again, raises."""
+    task = spawn(work, name="prepare an image", on_failure=lambda _: None)  # raised below
+    try:
+        while not (await asyncio.wait({task}, timeout=_LOOK_SECONDS))[0]:
+            await look()
+        result = await task
+        await look()
+        return result
+    finally:
+        task.cancel()
+        await asyncio.wait({task})
