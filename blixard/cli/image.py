@@ -2,95 +2,30 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from blixard.cli import image_copies
+from blixard.cli import image_copies, image_import
 from blixard.cli.completion import image_references
-from blixard.cli.image_copies import OneVersion, Reference, chosen
+from blixard.cli.image_copies import Reference, chosen
 from blixard.cli.options import OfTenant, command
-from blixard.cli.progress import Report, transferring
+from blixard.cli.progress import transferring
 from blixard.cli.session import Session
-from blixard.cli.values import image_parts, mapping
+from blixard.cli.several import raise_for, side_by_side
+from blixard.cli.values import image_parts
 from blixard.cli.views import image_details, image_table
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import ImageFormat, Placing
-from blixard.model.requests import ImageReply, ImageTransfer, ImportProgress
+from blixard.model.image import Placing
+from blixard.model.requests import ImageTransfer
 from blixard.model.sizes import format_bytes
 
 app = typer.Typer(help="Import and look at VM images.")
 
 
-@command(app, "import")
-async def import_(
-    session: Session,
-    name: Annotated[str, typer.Option(metavar="NAME", help="Name of the image.")],
-    version: Annotated[str, typer.Option(metavar="VERSION", help="Version of the image.")],
-    source: Annotated[
-        str,
-        typer.Argument(
-            metavar="[FILE|URL]",
-            help="A disk image on this machine, or an http, https or sftp URL to fetch.",
-        ),
-    ] = "",
-    on_node: Annotated[
-        str, typer.Option("--on-node", metavar="PATH", help="A disk image on the node instead.")
-    ] = "",
-    sha256: Annotated[
-        str, typer.Option("--sha256", metavar="HEX", help="Refuse anything but this content.")
-    ] = "",
-    format_: Annotated[
-        ImageFormat | None, typer.Option("--format", help="Default: detect it.")
-    ] = None,
-    metadata: Annotated[
-        list[str] | None, typer.Option(metavar="KEY=VALUE", help="Free text; repeatable.")
-    ] = None,
-    tenant: Annotated[
-        str,
-        typer.Option(
-            metavar="TENANT",
-            help="Whose it is to be: 'shared' is for everybody to use. "
-            "Default: your token's tenant, or 'default'.",
-        ),
-    ] = "",
-) -> None:
-    """Import a disk image under a name and a version, which mean these bytes for ever."""
-    if bool(source) == bool(on_node):
-        raise typer.BadParameter("give a FILE here, a URL, or --on-node PATH", param_hint="FILE")
-    session.image = f"{name}:{version}"
-    notes = mapping(metadata, "--metadata")
-    with transferring(session.image, quiet=session.settings.quiet) as report:
-        if on_node:
-            items = session.client.share_image(
-                on_node, name, version, format=format_, sha256=sha256, metadata=notes, tenant=tenant
-            )
-            reply = await _finish(items, report)
-        elif is_url(source):
-            items = session.client.fetch_image(
-                source, name, version, format=format_, sha256=sha256, metadata=notes, tenant=tenant
-            )
-            reply = await _finish(items, report)
-        else:
-            reply = await session.client.upload_image(
-                Path(source),
-                name,
-                version,
-                format=format_,
-                sha256=sha256,
-                metadata=notes,
-                progress=report,
-                tenant=tenant,
-            )
-    image = reply.image
-    size = f" ({format_bytes(image.size_bytes)}, sha256 {image.sha256})" if image else ""
-    same = f", with the content of {reply.same_as}, which is stored once" if reply.same_as else ""
-    done = "is imported" if reply.changed else "was there already"
-    session.result(reply, f"{session.image} {done}{size}{same}")
+image_import.add_to(app)
 
 
 @command(app, "list")
@@ -179,16 +114,29 @@ async def verify(
         )
 
 
-@command(app, "delete", asks="Delete image {reference}")
+@command(app, "delete", asks="Delete image {references}")
 async def delete(
     session: Session,
-    reference: OneVersion,
+    references: Annotated[
+        list[str],
+        typer.Argument(metavar="NAME:VERSION", help="Images.", autocompletion=image_references),
+    ],
 ) -> None:
-    """Delete an image that no VM uses."""
-    session.image = reference
-    name, version = image_parts(reference)
-    reply = await session.client.delete_image(name, version)
-    session.result(reply, f"{reference} is deleted")
+    """Delete images that no VM uses. One that cannot go does not keep the others."""
+    parts = {reference: image_parts(reference) for reference in references}
+    if len(parts) == 1:
+        session.image = references[0]
+        reply = await session.client.delete_image(*parts[session.image])
+        session.result(reply, f"{session.image} is deleted")
+        return
+    under_way = {reference: session.about("") for reference in parts}
+    for reference, about in under_way.items():
+        about.image = reference
+    done, failed = await side_by_side(
+        under_way, lambda one: session.client.delete_image(*parts[one])
+    )
+    session.result(list(done.values()), *(f"{reference} is deleted" for reference in done))
+    raise_for(failed, list(parts))
 
 
 image_copies.add_to(app)
@@ -208,20 +156,3 @@ async def _verified(session: Session, reference: str) -> str:
             Code.INTERNAL, f"the verification of {reference} ended without a verdict"
         )
     return last.problem
-
-
-def is_url(source: str) -> bool:
-    """Whether the text is a URL of any scheme; ``./a://b`` is a file in any case."""
-    return re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", source) is not None
-
-
-async def _finish(items: AsyncGenerator[ImportProgress, None], report: Report) -> ImageReply:
-    """The reply at the end of an import's progress."""
-    last = None
-    async with aclosing(items):
-        async for item in items:
-            report(item.done_bytes, item.total_bytes)
-            last = item
-    if last is None or last.image is None:
-        raise BlixardError(Code.INTERNAL, "the import ended without an image")
-    return ImageReply(image=last.image, changed=last.changed, same_as=last.same_as)

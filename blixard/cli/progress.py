@@ -16,6 +16,8 @@ PATIENCE_SECONDS = 2.0
 
 Report = Callable[[int, int], None]
 """Called with (bytes done, bytes in all)."""
+StepReport = Callable[[str, int, int], None]
+"""Called with what is being done, or '', before them."""
 Draw = Callable[[Callable[[], str]], None]
 """Called with what makes the text that is to be seen from now on."""
 BAR_WIDTH = 24
@@ -77,8 +79,15 @@ class _Spinner:
 @contextmanager
 def transferring(text: str, *, quiet: bool) -> Iterator[Report]:
     """A bar with bytes, rate and time left; the block calls what it is given."""
+    with stepping(text, quiet=quiet) as report:
+        yield lambda done, total: report("", done, total)
+
+
+@contextmanager
+def stepping(text: str, *, quiet: bool) -> Iterator[StepReport]:
+    """As `transferring`, for work in several steps: the bar begins anew with each."""
     if quiet or not sys.stderr.isatty():
-        yield lambda _done, _total: None
+        yield lambda _step, _done, _total: None
         return
     from rich.console import Console  # noqa: PLC0415 - most commands never need it
     from rich.progress import (  # noqa: PLC0415
@@ -100,7 +109,9 @@ def transferring(text: str, *, quiet: bool) -> Iterator[Report]:
     )
     task = bar.add_task(text, total=None, rate="")
 
-    def report(done: int, total: int) -> None:
+    def report(step: str, done: int, total: int) -> None:
+        if (said := f"{text} {step}".rstrip()) != bar.tasks[0].description:
+            bar.reset(task, description=said, completed=done)
         rate = f"{format_bytes(int(bar.tasks[0].speed or 0))}/s"
         bar.update(task, completed=done, total=total or None, rate=rate)
 

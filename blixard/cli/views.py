@@ -155,6 +155,7 @@ def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
             ("tenant", image.tenant),
             ("sha256", image.sha256),
             ("format", image.format.value),
+            *_source(image),
             ("size", format_bytes(image.size_bytes)),
             ("disk", format_bytes(image.virtual_size_bytes)),
             ("metadata", mapping(image.metadata)),
@@ -168,6 +169,14 @@ def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
             ("created", moment(image.created_at_ms)),
         )
     )
+
+
+def _source(image: Image) -> list[tuple[str, str]]:
+    """What an image was made of, as far as its own hash does not say it."""
+    if (source := image.source) is None:
+        return []
+    made = [("made of", source.form), ("source sha256", source.sha256)] if source.form else []
+    return [*made, *([("source sha512", source.sha512)] if source.sha512 else [])]
 
 
 def token_table(tokens: Iterable[Token], now_ms: int) -> str:

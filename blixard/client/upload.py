@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
+import select
 import stat
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO
 
+from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code, invalid
 
 Progress = Callable[[int, int], None]
 """Called with (bytes handed to the wire, bytes in all); runs on the event loop."""
 
 CHUNK_BYTES = 1 << 20
+_SILENCE_SECONDS = 0.1
 
 
 class FileBody:
@@ -32,9 +36,31 @@ class FileBody:
         with self._open() as file:
             status = os.fstat(file.fileno())
         self.size_bytes, self.mode = status.st_size, stat.S_IMODE(status.st_mode)
+        self.offset_bytes = 0
+        """Where it is read from."""
+
+    async def begins_with(
+        self, count: int, sha256: str, on_step: Callable[[str, int, int], None] | None = None
+    ) -> bool:
+        """Whether the file's first `count` bytes, one at least, have this hash."""
+        if not 0 < count <= self.size_bytes:
+            return False
+        digest, left = hashlib.sha256(), count
+
+        def step() -> int:
+            data = self._read(file)[:left]
+            digest.update(data)
+            return len(data)
+
+        with await in_thread(self._open, undo=lambda opened: opened.close()) as file:
+            while left and (taken := await in_thread(step)):
+                left -= taken
+                if on_step is not None:
+                    on_step("resuming", count - left, count)
+        return digest.hexdigest() == sha256
 
     async def __call__(self) -> AsyncIterator[bytes]:
-        """The file's bytes in order, exactly `size_bytes` of them.
+        """The file's bytes in order, from `offset_bytes` to `size_bytes`.
 
         :raises BlixardError: INVALID_ARGUMENT where it can no longer be read,
             FAILED_PRECONDITION where its length changed.
@@ -45,7 +71,7 @@ class FileBody:
         file = await asyncio.to_thread(self._open)
         reader = ThreadPoolExecutor(1, thread_name_prefix="upload")
         try:
-            done = 0
+            done = file.seek(self.offset_bytes)
             self._report(done)
             while chunk := await loop.run_in_executor(reader, self._read, file):
                 done += len(chunk)
@@ -87,3 +113,40 @@ class FileBody:
         return BlixardError(
             Code.FAILED_PRECONDITION, f"{self._path} {what} while it was read", field="path"
         )
+
+
+class StreamBody:
+    """What an open file gives until its end, such as a pipe; it can be sent once."""
+
+    def __init__(self, file: BinaryIO, progress: Progress | None = None) -> None:
+        self._fd = file.fileno()
+        self._progress = progress
+        self._done = 0
+
+    async def __call__(self) -> AsyncIterator[bytes]:
+        """Its bytes in order.
+
+        :raises BlixardError: FAILED_PRECONDITION where some are spent on an attempt that failed;
+            INVALID_ARGUMENT where it cannot be read.
+        """
+        if self._done:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                "the upload was interrupted, and a pipe cannot be read twice: begin it anew",
+            )
+        while (chunk := await in_thread(self._read)) != b"":
+            if chunk is not None:
+                yield chunk
+                if self._progress is not None:
+                    self._progress(self._done, 0)
+
+    def _read(self) -> bytes | None:
+        """None where nothing came for a moment: a silent writer must not hold up a cancellation."""
+        try:
+            if not select.select([self._fd], [], [], _SILENCE_SECONDS)[0]:
+                return None
+            chunk = os.read(self._fd, CHUNK_BYTES)
+        except OSError as error:
+            raise invalid("path", f"cannot read the input: {error.strerror}") from error
+        self._done += len(chunk)
+        return chunk

@@ -18,7 +18,7 @@ from blixard.images import resuming
 from blixard.images.bitmap import Bitmap
 from blixard.images.cloning import clone_range
 from blixard.images.failures import free_bytes, no_space, storage_errors
-from blixard.images.importing import data_runs, write_all
+from blixard.images.holes import data_runs, write_all
 from blixard.images.layout import Layout
 from blixard.images.manifest import Manifest
 from blixard.images.prefix import PrefixHash

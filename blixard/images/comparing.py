@@ -86,6 +86,10 @@ class Comparison:
         """There is nothing to remove."""
         self._open = False
 
+    async def interrupt(self) -> None:
+        """Nor anything to keep."""
+        await self.abort()
+
     async def __aenter__(self) -> Self:
         return self
 

@@ -85,25 +85,29 @@ class FileCopy:
             view = self._importer.get_buffer()[: min(stop, self._data_end) - offset]
             count = os.preadv(self._fd, [view], offset)
             if not count:
-                raise self._changed(os.fstat(self._fd))
+                raise _changed(self._before, os.fstat(self._fd))
             self._importer.buffer_filled(count)
 
     def check_unchanged(self) -> None:
-        """Compare the source's length and modification time with those before the copy.
+        """As the function, since the copy began."""
+        check_unchanged(self._fd, self._before)
 
-        :raises BlixardError: FAILED_PRECONDITION, field ``source``.
-        """
-        after = os.fstat(self._fd)
-        before = self._before
-        if (after.st_size, after.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
-            raise self._changed(after)
 
-    def _changed(self, after: os.stat_result) -> BlixardError:
-        before = self._before
-        return BlixardError(
-            Code.FAILED_PRECONDITION,
-            "the image source changed while it was read "
-            f"({before.st_size} bytes at the start, {after.st_size} now); import it again "
-            "when nothing writes to it",
-            field="source",
-        )
+def check_unchanged(fd: int, before: os.stat_result) -> None:
+    """Compare a source's length and modification time with those before it was read.
+
+    :raises BlixardError: FAILED_PRECONDITION, field ``source``.
+    """
+    after = os.fstat(fd)
+    if (after.st_size, after.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
+        raise _changed(before, after)
+
+
+def _changed(before: os.stat_result, after: os.stat_result) -> BlixardError:
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        "the image source changed while it was read "
+        f"({before.st_size} bytes at the start, {after.st_size} now); import it again "
+        "when nothing writes to it",
+        field="source",
+    )

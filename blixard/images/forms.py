@@ -11,6 +11,9 @@ from enum import StrEnum
 
 from blixard.model.errors import BlixardError, invalid
 
+HEADER_BYTES = 4096
+"""How much of a file's beginning tells what it is."""
+
 
 class Form(StrEnum):
     """The outermost layer of a file."""
@@ -34,6 +37,8 @@ CONVERTED = frozenset({Form.VMDK, Form.VDI, Form.VHD, Form.VHDX})
 COMPRESSED = frozenset({Form.XZ, Form.GZIP, Form.ZSTD, Form.BZIP2})
 ARCHIVES = frozenset({Form.TAR, Form.ZIP})
 
+DESCRIPTOR = b"# Disk DescriptorFile"
+UNPACK = "unpack it, and import the disk that is in it"
 FLATTEN = (
     "where its other files are, make one of them: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
 )
@@ -52,7 +57,6 @@ _MAGIC = (
     (Form.ZIP, rb"PK(\x03\x04|\x05\x06)"),
 )
 
-_UNPACK = "unpack it, and import the disk that is in it"
 _UNLOCK = (
     "qemu-img convert --object secret,id=key,file=PASSWORD_FILE "
     "--image-opts driver=luks,file.filename=SOURCE,key-secret=key -O qcow2 TARGET.qcow2"
@@ -61,18 +65,18 @@ _AS_IT_IS = "for a guest that unlocks it itself, import it with --format raw"
 _OTHER_FILES = (
     (rb"LUKS\xba\xbe\0\x01", f"an encrypted LUKS volume: {_AS_IT_IS}, or decrypt it: {_UNLOCK}"),
     (rb"LUKS\xba\xbe", f"an encrypted LUKS2 volume: {_AS_IT_IS}"),
+    (DESCRIPTOR, f"a VMDK descriptor, which only names the disk's files; {FLATTEN}"),
     (rb"COWD", f"a VMDK that holds the changes since a snapshot, no whole disk; {FLATTEN}"),
-    (rb"7z\xbc\xaf\x27\x1c", f"a 7z archive, which is not read here: {_UNPACK}"),
-    (rb"Rar!\x1a\x07", f"a RAR archive, which is not read here: {_UNPACK}"),
-    (rb"\x04\x22\x4d\x18", f"LZ4-compressed, which is not read here: {_UNPACK}"),
-    (rb"VMA\0\0\0\0\x01", f"a Proxmox backup (VMA), which is not read here: {_UNPACK}"),
+    (rb"7z\xbc\xaf\x27\x1c", f"a 7z archive, which is not read here: {UNPACK}"),
+    (rb"Rar!\x1a\x07", f"a RAR archive, which is not read here: {UNPACK}"),
+    (rb"\x04\x22\x4d\x18", f"LZ4-compressed, which is not read here: {UNPACK}"),
+    (rb"VMA\0\0\0\0\x01", f"a Proxmox backup (VMA), which is not read here: {UNPACK}"),
     (rb"%PDF-", "a PDF document, no disk"),
 )  # fmt: skip
 
 _ADDRESS = "see whether the address is that of the file itself, and needs no login"
 _PROLOGUE = r"(<\?xml[^>]*>\s*)?(<!--(?:(?!-->).)*-->\s*)*"
 _TEXTS = (
-    (r"# Disk DescriptorFile", f"a VMDK descriptor, which only names the disk's files; {FLATTEN}"),
     (
         _PROLOGUE + r"<(!doctype\s+html|html|head|body|title|meta|script|h1)\b",
         f"an HTML page, no disk: {_ADDRESS}",
@@ -100,9 +104,9 @@ _BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")
 def recognise(header: bytes, *, declared_raw: bool = False) -> Form:
     """The form of the file that begins so.
 
-    :param header: its first 4096 bytes, or all of a shorter one.
+    :param header: its first `HEADER_BYTES`, or all of a shorter one.
     :param declared_raw: whoever brings it says that it is a raw disk. Then an archive is one, too,
-        and so is what looks like no disk.
+        and so is what looks like no disk: programs hand guests data that way.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, for what is known to be no disk.
     """
     for form, magic in _MAGIC:

@@ -13,14 +13,13 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 
 from blixard.images.chunking import Chunker
+from blixard.images.holes import BLOCK_BYTES, data_runs, write_all
 from blixard.images.manifest import Manifest
-
-BLOCK_BYTES = 4096
-"""Zero runs become holes in whole blocks of this size, the usual one of file systems."""
 
 BUFFER_BYTES = 1 << 20
 _BUFFERS = 3  # one being filled, one being hashed, one waiting
@@ -28,26 +27,7 @@ _BUFFERS = 3  # one being filled, one being hashed, one waiting
 _ZERO_BLOCK = bytes(BLOCK_BYTES)
 _ZERO_BUFFER = bytes(BUFFER_BYTES)
 
-
-def data_runs(data: bytes | bytearray | memoryview) -> Iterator[tuple[int, int]]:
-    """The runs ``(start, stop)`` of some bytes that must be written, in order.
-
-    Blocks are counted from their start; a block of zeros belongs to no run, nor does a last,
-    shorter one.
-    """
-    view, start = memoryview(data), 0
-    # Few blocks that are not zeros begin with one: the others need not be looked at.
-    for block, first in enumerate(bytes(view[::BLOCK_BYTES])):
-        if first:
-            continue
-        position = block * BLOCK_BYTES
-        content = bytes(view[position : position + BLOCK_BYTES])
-        if content == _ZERO_BLOCK[: len(content)]:
-            if start < position:
-                yield start, position
-            start = position + len(content)
-    if start < len(view):
-        yield start, len(view)
+_Update = Callable[[memoryview], None]
 
 
 class Importer:
@@ -59,14 +39,15 @@ class Importer:
     :param fd: an empty file open for writing; it stays the caller's.
     """
 
-    def __init__(self, fd: int) -> None:
+    def __init__(self, fd: int, *, with_sha512: bool = False) -> None:
         self._fd = fd
         self._sha256 = hashlib.sha256()
+        self._wholes = [self._sha256, *([hashlib.sha512()] if with_sha512 else [])]
         self._manifest: Manifest | None = None
         self._chunker = Chunker()
         self._hashers = [
             ThreadPoolExecutor(max_workers=1, thread_name_prefix=f"image-{what}")
-            for what in ("sha256", "chunks")
+            for what in (*(whole.name for whole in self._wholes), "chunks")
         ]
         self._buffers = [bytearray(BUFFER_BYTES) for _ in range(_BUFFERS)]
         self._hashing: list[tuple[Future[None], ...]] = [()] * _BUFFERS
@@ -118,21 +99,32 @@ class Importer:
             # One task at a time: else a large hole would be "taken in" long before its hash.
             _wait(self._hashing_zeros)
             self._hashing_zeros = self._hash(
-                lambda: self._hash_zeros(whole), lambda: self._chunker.feed_zeros(whole)
+                lambda update: _hash_zeros(update, whole), lambda: self._chunker.feed_zeros(whole)
             )
             self._written += whole
         self.feed(memoryview(_ZERO_BLOCK)[: length - whole])
+
+    def settle(self) -> tuple[int, str]:
+        """How much of the stream is in the file, and the SHA-256 of that; more may follow."""
+        if self._filled and not self._filled % BLOCK_BYTES:
+            self._flush()
+        os.ftruncate(self._fd, self._written)
+        for pending in (*self._hashing, self._hashing_zeros):
+            _wait(pending)
+        return self._written, self._sha256.hexdigest()
 
     def finish(self) -> str:
         """Give the file its full length and return its SHA-256 as 64 lowercase hex digits."""
         if self._filled:
             self._flush()
-        os.ftruncate(self._fd, self._written)
-        for pending in (*self._hashing, self._hashing_zeros):
-            _wait(pending)
-        sha256 = self._sha256.hexdigest()
+        _, sha256 = self.settle()
         self._manifest = self._chunker.finish(sha256)
         return sha256
+
+    @property
+    def sha512(self) -> str:
+        """What `finish` found besides, if it was asked for; else ''."""
+        return "".join(whole.hexdigest() for whole in self._wholes[1:])
 
     @property
     def manifest(self) -> Manifest:
@@ -149,7 +141,7 @@ class Importer:
         buffer, length = self._buffers[self._slot], self._filled
         view = memoryview(buffer)
         self._hashing[self._slot] = self._hash(
-            lambda: self._sha256.update(view[:length]), lambda: self._chunker.feed(view[:length])
+            lambda update: update(view[:length]), lambda: self._chunker.feed(view[:length])
         )
         if self._written + length > self.present_bytes:
             for start, stop in data_runs(view[:length]):
@@ -159,26 +151,23 @@ class Importer:
         self._slot = (self._slot + 1) % _BUFFERS
         _wait(self._hashing[self._slot])
 
-    def _hash(self, *works: Callable[[], None]) -> tuple[Future[None], ...]:
+    def _hash(
+        self, whole: Callable[[_Update], None], chunks: Callable[[], None]
+    ) -> tuple[Future[None], ...]:
         """Give each hashing thread its next work, in order."""
+        works: list[Callable[[], None]] = [partial(whole, one.update) for one in self._wholes]
+        works.append(chunks)
         return tuple(hasher.submit(work) for hasher, work in zip(self._hashers, works, strict=True))
 
-    def _hash_zeros(self, length: int) -> None:
-        view = memoryview(_ZERO_BUFFER)
-        while length:
-            count = min(length, BUFFER_BYTES)
-            self._sha256.update(view[:count])
-            length -= count
+
+def _hash_zeros(update: _Update, length: int) -> None:
+    view = memoryview(_ZERO_BUFFER)
+    while length:
+        count = min(length, BUFFER_BYTES)
+        update(view[:count])
+        length -= count
 
 
 def _wait(works: tuple[Future[None], ...]) -> None:
     for work in works:
         work.result()
-
-
-def write_all(fd: int, data: memoryview, offset: int) -> None:
-    """Write all of ``data`` at an offset. :raises OSError:"""
-    while data:
-        count = os.pwrite(fd, data, offset)
-        data = data[count:]
-        offset += count

@@ -7,7 +7,7 @@
         ab/                    0711
           abcd...              0444   an image; its name is the SHA-256 of its content
       partial/                 0700   imports under way
-      arriving/                0700   what comes from other nodes, to be gone on with
+      arriving/                0700   from other nodes and interrupted imports, to be gone on with
       manifests/               0700   the digests of each image's chunks
       damaged/                 0700   an empty file for each image whose content is another now
       verified/                0700   an empty file for each image, as old as its last verification

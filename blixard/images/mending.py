@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from blixard.images.importing import write_all
+from blixard.images.holes import write_all
 from blixard.images.layout import IMAGE_MODE
 from blixard.images.verifying import Rehash
 

@@ -15,20 +15,43 @@ from contextlib import suppress
 from pathlib import Path
 
 from blixard.images.importing import Importer
+from blixard.images.keeping import Keeping, Kept
 from blixard.images.layout import IMAGE_MODE, Layout
 from blixard.images.publishing import publish
 from blixard.images.stored import StoredImage, describe
+from blixard.model.errors import BlixardError, Code
 
 _SUFFIX = ".partial"
 
 
 class PartialFile:
-    """An unpublished image file and its importer. Blocking; methods raise OSError."""
+    """An unpublished image file and its importer. Blocking; methods raise OSError.
 
-    def __init__(self, layout: Layout) -> None:
+    :param keeping: where it can be kept for a later import.
+    :param kept: what is there, and is to be its beginning; else what is there goes.
+    :raises BlixardError: see `not_kept`.
+    """
+
+    def __init__(
+        self,
+        layout: Layout,
+        *,
+        with_sha512: bool = False,
+        keeping: Keeping | None = None,
+        kept: Kept | None = None,
+    ) -> None:
         self._layout = layout
-        self.path, self._fd = _create_locked(layout.partial)
-        self.importer = Importer(self._fd)
+        self._keeping = keeping
+        if keeping is not None and kept is not None:
+            self.path = _new_path(layout.partial)
+            if (fd := keeping.take(kept, self.path)) is None:
+                raise not_kept()
+            self._fd = fd
+        else:
+            if keeping is not None:
+                keeping.drop()
+            self.path, self._fd = _create_locked(layout.partial)
+        self.importer = Importer(self._fd, with_sha512=with_sha512)
 
     @property
     def fd(self) -> int:
@@ -63,7 +86,20 @@ class PartialFile:
 
     def publish(self, image: StoredImage) -> StoredImage:
         """Make the file durable, and the image at its address; see `publishing.publish`."""
+        # First and for good: what is kept may be written to again, an image never.
+        self.keep_nothing()
+        self._keeping = None
         return publish(self._layout, self.path, self._fd, image, self.importer.manifest)
+
+    def keep(self, kept: Kept) -> None:
+        """Have its beginning outlive `discard`, and this process."""
+        if self._keeping is not None:
+            self._keeping.keep(self.path, self._fd, kept)
+
+    def keep_nothing(self) -> None:
+        """Undo `keep`."""
+        if self._keeping is not None:
+            self._keeping.drop(self._fd)
 
     def discard(self) -> None:
         """Close the file and remove its partial name, if it still has it."""
@@ -73,6 +109,15 @@ class PartialFile:
                 self.path.unlink()
         finally:
             os.close(self._fd)
+
+
+def not_kept() -> BlixardError:
+    """The refusal of an import that would go on with what is not here."""
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        "this node does not have that beginning of the file: send all of it",
+        field="offset_bytes",
+    )
 
 
 def remove_stale(directory: Path) -> None:
@@ -87,9 +132,13 @@ def remove_stale(directory: Path) -> None:
                 os.close(fd)
 
 
+def _new_path(directory: Path) -> Path:
+    return directory / f"{secrets.token_hex(16)}{_SUFFIX}"
+
+
 def _create_locked(directory: Path) -> tuple[Path, int]:
     while True:
-        path = directory / f"{secrets.token_hex(16)}{_SUFFIX}"
+        path = _new_path(directory)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(fd, fcntl.LOCK_SH)

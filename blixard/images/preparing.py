@@ -11,7 +11,6 @@ import errno
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -22,6 +21,8 @@ from blixard.images.converting import Disk, convert
 from blixard.images.failures import storage_errors
 from blixard.images.formats import HEADER_BYTES
 from blixard.images.forms import Form
+from blixard.images.published import StepProgress
+from blixard.images.unpacking import Unpacked, unpack
 from blixard.model.errors import invalid
 from blixard.model.sizes import format_bytes
 from blixard.security.sandbox import Limits, image_sandbox
@@ -38,16 +39,6 @@ GROWN_BYTES_FREE = 8 << 30
 """A file may become `GROWTH_MAX` times as long, or this long, whichever is more."""
 
 _LOOK_SECONDS = 0.1
-
-StepProgress = Callable[[str, int, int], None]
-"""Told what is being done to a file that has arrived, and the bytes done and in all."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class Published:
-    """Says of a source that it may have any form that disks are published in."""
-
-    progress: StepProgress = lambda step, done, total: None
 
 
 def form_of(fd: int, declared_format: str) -> Form:
@@ -101,19 +92,22 @@ class Preparer:
         limits = _limits(size)
         async with self._turns, AsyncExitStack() as files:
             with storage_errors(self._root, "unpack an image"), _within(limits, size):
-                disk = await in_thread(lambda: _disk(fd, declared_format))
-                layers = [disk.form.value]
-                if declared_format == Form.RAW:
-                    raise invalid(
-                        "format",
-                        f"declared raw, but the content is a {disk.form.name} disk, which is "
-                        "stored as qcow2: declare no format",
-                    )
-                result = await files.enter_async_context(await self._blank(declared_format))
-                await self._convert(disk, result, limits, progress)
-                await done_with()
-            await result.take_written(lambda done, total: progress("hashing", done, total or 0))
-            return await result.commit(), " in ".join(layers)
+                form = await in_thread(lambda: form_of(fd, declared_format))
+                target = await files.enter_async_context(await self._blank(declared_format))
+                unpacked, disk_fd = Unpacked(), fd
+                if form not in forms.CONVERTED:
+                    unpacked = await _unpack(fd, form, target, declared_format, limits, progress)
+                    if unpacked.place is None:
+                        await done_with()
+                        disk_fd, done_with = target.lend(), target.abort
+                disk = await in_thread(lambda: _disk(disk_fd, unpacked.place, declared_format))
+                if disk.form in forms.CONVERTED:
+                    if disk_fd != fd:
+                        target = await files.enter_async_context(await self._blank(declared_format))
+                    await self._convert(disk, target, limits, progress)
+                    await done_with()
+            await target.take_written(lambda done, total: progress("hashing", done, total or 0))
+            return await target.commit(), " in ".join((disk.form, *reversed(unpacked.layers)))
 
     async def _convert(
         self, disk: Disk, target: Upload, limits: Limits, progress: StepProgress
@@ -122,7 +116,7 @@ class Preparer:
         work = convert(
             image_sandbox(),
             disk,
-            await in_thread(target.lend),
+            target.lend(),
             limits=limits,
             max_virtual_size_bytes=self._max_virtual_size_bytes,
             progress=lambda done: progress("converting", done, disk.size),
@@ -130,11 +124,42 @@ class Preparer:
         await _watched(work, target.account)
 
 
-def _disk(fd: int, declared_format: str) -> Disk:
-    form, size = form_of(fd, declared_format), os.fstat(fd).st_size
-    if form is Form.VHD and os.pread(fd, len(b"conectix"), 0) != b"conectix":
-        return Disk(fd=fd, form=form, size=size - foreign.SECTOR_BYTES, is_bare=True)
-    return Disk(fd=fd, form=form, size=size)
+async def _unpack(
+    fd: int,
+    form: Form,
+    target: Upload,
+    declared_format: str,
+    limits: Limits,
+    progress: StepProgress,
+) -> Unpacked:
+    size = os.fstat(fd).st_size
+    os.lseek(fd, 0, os.SEEK_SET)
+
+    async def look() -> None:
+        progress("unpacking", min(os.lseek(fd, 0, os.SEEK_CUR), size), size)
+        await target.account()
+
+    await look()
+    is_raw = declared_format == Form.RAW
+    work = unpack(image_sandbox(), fd, form, target.lend(), declared_raw=is_raw, limits=limits)
+    return await _watched(work, look)
+
+
+def _disk(fd: int, place: tuple[int, int] | None, declared_format: str) -> Disk:
+    """The disk that is all of a file, or lies at a place in it."""
+    offset, size = place or (0, os.fstat(fd).st_size)
+    form = forms.recognise(os.pread(fd, HEADER_BYTES, offset), declared_raw=True)
+    if form in forms.CONVERTED and declared_format == Form.RAW:
+        raise invalid(
+            "format",
+            f"declared raw, but the content is a {form.name} disk, which is stored as qcow2: "
+            "declare no format",
+        )
+    if place is not None and form not in forms.CONVERTED:
+        raise invalid("source", "the archive changed while it was read")
+    if form is Form.RAW and declared_format != Form.RAW and _is_fixed_vhd(fd):
+        return Disk(fd=fd, form=Form.VHD, size=size - foreign.SECTOR_BYTES, is_bare=True)
+    return Disk(fd=fd, form=form, size=size, offset=offset)
 
 
 def _limits(size: int) -> Limits:

@@ -32,6 +32,10 @@ _DIRTY, _CORRUPT, _EXTERNAL_DATA, _COMPRESSION_TYPE, _EXTENDED_L2 = (1 << bit fo
 _KNOWN_FEATURES = _DIRTY | _CORRUPT | _EXTERNAL_DATA | _COMPRESSION_TYPE | _EXTENDED_L2
 
 _FLATTEN = "make it whole: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
+_DECRYPT = (
+    "decrypt it: qemu-img convert --object secret,id=key,file=PASSWORD_FILE --image-opts "
+    "driver=qcow2,file.filename=SOURCE,encrypt.key-secret=key -O qcow2 TARGET.qcow2"
+)
 
 
 class Qcow2Header(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,7 +86,7 @@ def parse_header(header: bytes) -> Qcow2Header:
     if backing_offset:
         raise invalid("source", f"the qcow2 image has a backing file; {_FLATTEN}")
     if crypt_method:
-        raise invalid("source", f"the qcow2 image is encrypted (method {crypt_method}); {_FLATTEN}")
+        raise invalid("source", f"the qcow2 image is encrypted (method {crypt_method}); {_DECRYPT}")
     if not _CLUSTER_BITS_MIN <= cluster_bits <= _CLUSTER_BITS_MAX:
         raise _damaged(f"cluster bits {cluster_bits} outside 9 to 21")
     features = _features(header, cluster_bits) if version == 3 else 0

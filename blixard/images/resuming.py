@@ -38,7 +38,7 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, _MODE)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if _is_at(path, fd):
+            if is_at(path, fd):
                 os.ftruncate(fd, manifest.size_bytes)
                 return fd
         except BlockingIOError:
@@ -61,7 +61,7 @@ def _take_back(path: Path) -> None:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if _is_at(path, fd):
+            if is_at(path, fd):
                 if os.fstat(fd).st_nlink > 1:
                     path.unlink()
                 else:
@@ -70,7 +70,7 @@ def _take_back(path: Path) -> None:
             os.close(fd)
 
 
-def _is_at(path: Path, fd: int) -> bool:
+def is_at(path: Path, fd: int) -> bool:
     """Whether an open file still has this name."""
     try:
         return os.path.samestat(os.fstat(fd), path.lstat())

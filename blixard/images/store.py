@@ -6,23 +6,30 @@ second record that could disagree. An image appears whole or not at all, and is 
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
+import stat
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from blixard.aiokit.blocking import in_thread
-from blixard.images import manifests, resuming
+from blixard.aiokit.tasks import spawn
+from blixard.images import forms, manifests, resuming
 from blixard.images.comparing import Comparison
-from blixard.images.copying import precheck
+from blixard.images.copying import check_unchanged, precheck
 from blixard.images.failures import storage_errors
 from blixard.images.formats import MAX_VIRTUAL_SIZE_BYTES, parse_declared_format
 from blixard.images.holding import Holds
+from blixard.images.keeping import Keeping, Kept
 from blixard.images.layout import Layout, check_sha256, set_mark, sync_directory
 from blixard.images.partial import PartialFile, remove_stale
-from blixard.images.preparing import Preparer, Published
+from blixard.images.preparing import Preparer, form_of
+from blixard.images.published import Published, check_hashes, hashed
 from blixard.images.room import Room
 from blixard.images.space import Reservation
 from blixard.images.stored import StoredImage, read, read_all
@@ -125,10 +132,23 @@ class ImageStore:
                     any_form=published is not None,
                 )
             )
+            if published is not None and await in_thread(
+                lambda: _is_read_in_place(fd, declared_format)
+            ):
+                return await self._prepare(fd, declared_format, expected_sha256, published)
         upload = await self._begin(None, needed, declared_format, expected_sha256, published)
         async with upload:
             await upload.copy_from(fd, progress)
             return await upload.commit()
+
+    async def kept(self, key: str) -> Kept | None:
+        """What an interrupted import has left under a key: see `Published`."""
+        with storage_errors(self.root, "look for what has arrived"):
+            return await in_thread(Keeping(self._layout, key).look)
+
+    async def is_archive(self, sha256: str) -> bool:
+        """Whether an image is a tar or zip archive, which was declared a raw disk."""
+        return await in_thread(lambda: _stored_form(self.path(sha256), "")) in forms.ARCHIVES
 
     def path(self, sha256: str) -> Path:
         """The path an image has or would have; to use it, `hold` it.
@@ -268,8 +288,18 @@ class ImageStore:
         published: Published | None,
     ) -> Upload | Comparison:
         parse_declared_format(declared_format)
-        if expected_sha256 and await self._is_whole(check_sha256(expected_sha256)):
-            return Comparison(expected_sha256, self.get, size=size, declared_format=declared_format)
+        if expected_sha256:
+            check_sha256(expected_sha256)
+        compares = published is None or not (published.sha512 or published.kept)
+        if compares and expected_sha256 and await self._is_whole(expected_sha256):
+            # Older versions stored an archive as a raw disk: that is not what is meant now.
+            form = await in_thread(
+                lambda: _stored_form(self.path(expected_sha256), declared_format)
+            )
+            if published is None or form in forms.STORED:
+                return Comparison(
+                    expected_sha256, self.get, size=size, declared_format=declared_format
+                )
         return await self._upload(size, needed, declared_format, expected_sha256, published)
 
     async def _upload(
@@ -280,17 +310,17 @@ class ImageStore:
         expected_sha256: str,
         published: Published | None,
     ) -> Upload:
+        how = published or Published()
+        keeping = Keeping(self._layout, how.keep_as) if how.keep_as else None
+        with storage_errors(self.root, "create a file", needed_bytes=size):
+            partial = await in_thread(
+                lambda: PartialFile(
+                    self._layout, with_sha512=bool(how.sha512), keeping=keeping, kept=how.kept
+                ),
+                undo=PartialFile.discard,
+            )
         reservation = Reservation()
-        await self._room.reserve(reservation, needed)
-        try:
-            with storage_errors(self.root, "create a file", needed_bytes=size):
-                partial = await in_thread(
-                    lambda: PartialFile(self._layout), undo=PartialFile.discard
-                )
-        except BaseException:
-            self._room.release(reservation)
-            raise
-        return Upload(
+        upload = Upload(
             self._room,
             partial,
             reservation,
@@ -302,6 +332,58 @@ class ImageStore:
             preparer=self._preparer,
             published=published,
         )
+        try:
+            here = 0 if how.kept is None else how.kept.size_bytes
+            await self._room.reserve(reservation, max(0, needed - here))
+            if how.kept is not None:
+                await upload.go_on(how.kept, lambda done, _: how.progress("resuming", done, here))
+        except BaseException:
+            self._room.release(reservation)
+            await upload.leave()
+            raise
+        return upload
+
+    async def _prepare(
+        self, fd: int, declared_format: str, expected_sha256: str, published: Published
+    ) -> StoredImage:
+        """Make an image of a file where it lies, while it is hashed."""
+        before = os.fstat(fd)
+        work = hashed(fd, with_sha512=bool(published.sha512))
+        hashing = spawn(work, name="hash an image's source", on_failure=lambda _: None)
+
+        async def check() -> None:
+            check_hashes(await hashing, expected_sha256, published.sha512)
+            check_unchanged(fd, before)
+
+        try:
+            try:
+                image, layers = await self._preparer.prepare(
+                    fd, declared_format, published.progress, done_with=check
+                )
+            except BlixardError:
+                await check()  # another file than was meant explains whatever else is wrong
+                raise
+            return replace(image, source=replace(await hashing, form=layers))
+        finally:
+            hashing.cancel()
+            await asyncio.wait({hashing})
+
+
+def _is_read_in_place(fd: int, declared_format: str) -> bool:
+    """Whether a file is prepared without a copy. qemu-img opens it anew, as the sandbox's user."""
+    form = form_of(fd, declared_format)
+    if form in forms.CONVERTED or form is forms.Form.TAR:
+        return bool(os.fstat(fd).st_mode & stat.S_IROTH)
+    return form not in forms.STORED
+
+
+def _stored_form(path: Path, declared_format: str) -> forms.Form | None:
+    """What a stored file would be taken for today; None for no disk."""
+    try:
+        with path.open("rb") as file:
+            return form_of(file.fileno(), declared_format)
+    except (BlixardError, OSError):
+        return None
 
 
 def _remove(layout: Layout, path: Path) -> None:

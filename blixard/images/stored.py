@@ -13,7 +13,7 @@ from blixard.images import manifests
 from blixard.images.formats import HEADER_BYTES, MAX_VIRTUAL_SIZE_BYTES, probe
 from blixard.images.layout import Layout
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import ImageFormat
+from blixard.model.image import ImageFormat, SourceFile
 
 _log = logging.getLogger(__name__)
 
@@ -25,6 +25,7 @@ class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
     :param allocated_bytes: what the file takes on disk.
     :param virtual_size_bytes: the disk that a guest sees.
     :param manifest_digest: of the manifest beside it; '' where it has none yet.
+    :param source: what the import that gives this has made it of; the store keeps no note of it.
     """
 
     sha256: str
@@ -33,6 +34,7 @@ class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
     format: ImageFormat
     virtual_size_bytes: int
     manifest_digest: str = ""
+    source: SourceFile | None = None
 
 
 def describe(

@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import os
 from collections.abc import Awaitable, Callable
 from enum import Enum
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from msgspec.structs import replace
+
 from blixard.aiokit.blocking import in_thread
-from blixard.images import forms
+from blixard.images import forms, keeping
 from blixard.images.copying import FileCopy
 from blixard.images.failures import storage_errors
 from blixard.images.formats import HEADER_BYTES, probe
-from blixard.images.preparing import Preparer, Published, form_of
+from blixard.images.partial import PartialFile, not_kept
+from blixard.images.preparing import Preparer, form_of
+from blixard.images.published import Published, check_hashes
 from blixard.images.writeback import start_writeback
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.image import ImageFormat
+from blixard.model.image import RESUMED_BYTES_MIN, ImageFormat, SourceFile
 
 if TYPE_CHECKING:
-    from blixard.images.partial import PartialFile
     from blixard.images.room import Room
     from blixard.images.space import Reservation
     from blixard.images.stored import StoredImage
@@ -28,6 +33,7 @@ if TYPE_CHECKING:
 GROWTH_BYTES = 64 * 2**20
 """How much space an upload of unannounced size reserves at a time."""
 
+_log = logging.getLogger(__name__)
 
 Examine = Callable[[int], Awaitable[None]]
 """Looks into an image by its descriptor; raises BlixardError to refuse it."""
@@ -42,7 +48,8 @@ class _State(Enum):
 class Upload:
     """Bytes for one image; made by `ImageStore.begin`, for one writer at a time.
 
-    An async context manager: what was not committed at its end is removed.
+    An async context manager: what was not committed at its end is removed, or kept for a later
+    upload where `published` asks for that and nothing was wrong with it.
 
     :param published: None where the bytes have to be the image itself.
     """
@@ -74,6 +81,9 @@ class Upload:
         self._header = b""
         self._state = _State.OPEN
         self._is_gone = False
+        self._keeps = published is not None and bool(published.keep_as)
+        self._kept_bytes = 0
+        self._settled: tuple[int, str] | None = None
 
     async def write(self, data: bytes) -> None:
         """Take in the next bytes; a write that fails or is cancelled ends the upload.
@@ -85,6 +95,9 @@ class Upload:
         self._check_open()
         try:
             await self._write(data)
+        except asyncio.CancelledError:
+            await self.interrupt()
+            raise
         except BaseException:
             # At once, not when the caller comes round to it: a full disk wants its space back.
             await self.abort()
@@ -105,6 +118,24 @@ class Upload:
             with storage_errors(self._room.root, "write an image", needed_bytes=self._size):
                 await in_thread(lambda: importer.feed(data))
         self._reservation.written_bytes = importer.size
+        if self._keeps and importer.size - self._kept_bytes >= keeping.EVERY_BYTES:
+            with storage_errors(self._room.root, "write an image", needed_bytes=self._size):
+                await in_thread(self._keep)
+
+    async def go_on(self, kept: keeping.Kept, progress: Progress) -> None:
+        """Take in the beginning that the file has from an earlier upload.
+
+        :raises BlixardError: see `not_kept`, where it is not what it was.
+        """
+        importer = self._partial.importer
+        importer.present_bytes = self._kept_bytes = kept.size_bytes
+        self._reservation.promised_bytes += kept.size_bytes
+        self._header = bytes(HEADER_BYTES)  # it was looked at
+        await self.copy_from(self._partial.fd, progress)
+        self._reservation.written_bytes = kept.size_bytes
+        if await in_thread(importer.settle) != (kept.size_bytes, kept.sha256):
+            await self.abort()
+            raise not_kept()
 
     async def copy_from(self, fd: int, progress: Progress | None) -> None:
         """Take in a whole open file; like `write` else. The content must be all of the image.
@@ -125,7 +156,7 @@ class Upload:
             await in_thread(copy.check_unchanged)
 
     def lend(self) -> int:
-        """The empty file's descriptor, for a program in the sandbox to fill. Blocking."""
+        """The empty file's descriptor, for a program in the sandbox to fill."""
         return self._partial.lend()
 
     async def account(self) -> None:
@@ -133,6 +164,7 @@ class Upload:
 
         :raises BlixardError: RESOURCE_EXHAUSTED.
         """
+        await in_thread(lambda: start_writeback(self._partial.fd))  # the disk works meanwhile
         self._reservation.written_bytes = allocated = self._partial.allocated_bytes
         if (excess := allocated - self._reservation.promised_bytes) > 0:
             await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
@@ -143,7 +175,6 @@ class Upload:
         def take_back() -> int:
             fd = self._partial.readable()
             self._partial.importer.present_bytes = os.fstat(fd).st_size
-            start_writeback(fd)  # the disk works while it is hashed
             return fd
 
         with storage_errors(self._room.root, "store an image"):
@@ -160,6 +191,9 @@ class Upload:
         try:
             image = await self._publish()
             self._state = _State.COMMITTED
+        except asyncio.CancelledError:
+            await self.interrupt()
+            raise
         finally:
             await self._end()
         return image
@@ -168,6 +202,18 @@ class Upload:
         """Remove what has arrived; without effect after `commit` or another `abort`."""
         if self._state is _State.OPEN:
             await self._end()
+
+    async def interrupt(self) -> None:
+        """As `abort`, but what has arrived is kept where that was asked for."""
+        if self._state is _State.OPEN:
+            await self._end(keep=self._keeps)
+
+    async def leave(self) -> None:
+        """End it before its first byte: what an earlier upload has kept stays as it is."""
+        self._state = _State.ABORTED
+        if not self._is_gone:
+            self._is_gone = True
+            await in_thread(self._partial.discard)
 
     async def __aenter__(self) -> Self:
         return self
@@ -178,7 +224,7 @@ class Upload:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self.abort()
+        await self.interrupt()
 
     def _check_open(self) -> None:
         if self._state is not _State.OPEN:
@@ -215,22 +261,22 @@ class Upload:
             raise invalid("size", f"{self._size} bytes were announced, {arrived} arrived")
 
         with storage_errors(self._room.root, "store an image", needed_bytes=arrived):
+            if self._keeps:  # what can be gone on with ends at a whole block
+                self._settled = await in_thread(partial.importer.settle)
             sha256 = await in_thread(partial.importer.finish)
-            form = forms.Form.RAW
-            if self._published is not None:
+            source = SourceFile(sha256=sha256, sha512=partial.importer.sha512)
+            published, form = self._published, forms.Form.RAW
+            if published is not None:
                 form = await in_thread(lambda: form_of(partial.fd, self._declared_format))
-            if self._expected_sha256 and sha256 != self._expected_sha256:
-                raise invalid(
-                    "sha256", f"expected {self._expected_sha256}, the content has {sha256}"
-                )
-            if self._published is not None and form in forms.CONVERTED:
-                image, _ = await self._preparer.prepare(
+            check_hashes(source, self._expected_sha256, published.sha512 if published else "")
+            if published is not None and form not in forms.STORED:
+                image, layers = await self._preparer.prepare(
                     await in_thread(partial.readable),
                     self._declared_format,
-                    self._published.progress,
+                    published.progress,
                     done_with=self._end,
                 )
-                return image
+                return replace(image, source=replace(source, form=layers))
             image = await in_thread(
                 lambda: partial.describe(
                     sha256,
@@ -240,14 +286,40 @@ class Upload:
             )
             if image.format is ImageFormat.QCOW2 and self._examine is not None:
                 await self._examine(await in_thread(partial.readable))
-            return await in_thread(lambda: partial.publish(image))
+            image = await in_thread(lambda: partial.publish(image))
+            return replace(image, source=source) if source.sha512 else image
 
-    async def _end(self) -> None:
+    def _keep(self) -> bool:
+        """Make what has arrived durable for a later upload; False where it is too little."""
+        assert self._published is not None
+        size, sha256 = self._settled or self._partial.importer.settle()
+        if size < RESUMED_BYTES_MIN:
+            return False
+        etag = self._published.etag
+        kept = keeping.Kept(size_bytes=size, sha256=sha256, total_bytes=self._size, etag=etag)
+        self._partial.keep(kept)
+        self._kept_bytes = size
+        return True
+
+    async def _end(self, *, keep: bool = False) -> None:
         if self._state is _State.OPEN:
             self._state = _State.ABORTED
         self._room.release(self._reservation)
         if self._is_gone:
             return
         self._is_gone = True
+
+        def leave() -> None:
+            is_kept = False
+            try:
+                is_kept = keep and self._keep()
+            except OSError as error:  # the caller is told why it was interrupted
+                _log.warning("cannot keep what has arrived of an image: %s", error)
+            try:
+                if not is_kept:
+                    self._partial.keep_nothing()
+            finally:
+                self._partial.discard()
+
         with storage_errors(self._room.root, "remove a partial image"):
-            await in_thread(self._partial.discard)
+            await in_thread(leave)

@@ -42,6 +42,8 @@ CLOCKS_LEVEL = 8
 forgotten follows the state's age, and the state's clock can be put right."""
 IMAGE_NAMES_LEVEL = 8
 """The command level from which an image's name stands for one content as long as a VM shows it."""
+SOURCE_LEVEL = 11
+"""The command level from which an image's record says of which file it was made."""
 MENDING_LEVEL = 8
 """The command level from which only who has a copy can have a damaged one, and the audit log tells
 of copies that were damaged and mended."""

@@ -6,6 +6,9 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
+RESUMED_BYTES_MIN = 4 << 20
+"""Where less of a file has arrived, an interrupted import is begun anew."""
+
 
 class ImageFormat(StrEnum):
     """Disk formats the store accepts."""
@@ -50,6 +53,18 @@ class ImageRules(Value, frozen=True):
     versions: int = 0
 
 
+class SourceFile(Value, frozen=True):
+    """The file that an image was made of, where the image's own SHA-256 does not say it all.
+
+    `form` names its layers, as ``vmdk in tar``; '' where it is the image itself. `sha512` is there
+    where it was checked.
+    """
+
+    form: str = ""
+    sha256: str = ""
+    sha512: str = ""
+
+
 class Image(Value, frozen=True):
     """An image record: (name, version) bound for ever to one content.
 
@@ -72,3 +87,4 @@ class Image(Value, frozen=True):
     damaged_on: tuple[str, ...] = ()
     tenant: str = ""
     placing: Placing = Placing()
+    source: SourceFile | None = None

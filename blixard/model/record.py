@@ -8,7 +8,7 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import Code
 from blixard.model.host_cpu import HostCpu, HostOffer
-from blixard.model.image import ImageFormat, Placing
+from blixard.model.image import ImageFormat, Placing, SourceFile
 from blixard.model.secret import Sealed
 from blixard.model.snapshot import RevertOrder, SnapshotRecord
 from blixard.model.tenant import named
@@ -196,7 +196,8 @@ class ImageRecord(Value, frozen=True):
     `damaged` names those of the `holders` whose copy is damaged or gone; left out (UNSET) where
     there is none, so that states without damage keep the bytes that they had. `manifest` is the
     digest of its manifest, UNSET until a holder has said it, and never to change; `placing` says
-    where it is to be, UNSET where nobody asked for anything.
+    where it is to be, UNSET where nobody asked for anything. `source` is UNSET where the image is
+    the file that was imported, and no other hash of it is known.
     """
 
     name: str
@@ -212,11 +213,17 @@ class ImageRecord(Value, frozen=True):
     tenant: str | UnsetType = UNSET
     manifest: str | UnsetType = UNSET
     placing: Placing | UnsetType = UNSET
+    source: SourceFile | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
         """The tenant that it belongs to."""
         return named(self.tenant)
+
+    @property
+    def made_of(self) -> SourceFile:
+        """The file that it was imported from."""
+        return SourceFile(sha256=self.sha256) if self.source is UNSET else self.source
 
     @property
     def placed(self) -> Placing:

@@ -140,6 +140,13 @@ METHODS: tuple[Method, ...] = (
     ),
     _row(
         _IMAGE,
+        "GetVmImageUpload",
+        r.GetVmImageUploadRequest,
+        r.GetVmImageUploadReply,
+        "image.write",
+    ),
+    _row(
+        _IMAGE,
         "ApplyVmImage",
         r.ApplyVmImageRequest,
         r.ApplyVmImageReply,

@@ -17,7 +17,7 @@ import os
 import pwd
 import shutil
 import signal
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 
@@ -103,6 +103,7 @@ class Sandbox:
         *,
         fds: Sequence[int] = (),
         limits: Limits = Limits(),
+        environment: Mapping[str, str] | None = None,
         on_output: Callable[[bytes], None] | None = None,
     ) -> Ended:
         """Run a program to its end. A cancelled caller sees it dead.
@@ -120,7 +121,7 @@ class Sandbox:
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
-            env=_ENVIRONMENT,
+            env={**_ENVIRONMENT, **(environment or {})},
             cwd="/",
             umask=0o077,
             pass_fds=tuple(fds),

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from blixard.images.remote.urls import parse_url
 from blixard.model import requests as r
 from blixard.model import validate as v
 from blixard.model.base import Value
@@ -18,7 +17,13 @@ from blixard.model.rule import check_fields
 from blixard.model.vm import WaitCondition
 from blixard.scheduler.vms import given_fields
 from blixard.security.policy import DELEGABLE, allowed
-from blixard.services import checks_clone, checks_images, checks_placement, guest_checks
+from blixard.services import (
+    checks_clone,
+    checks_images,
+    checks_placement,
+    guest_checks,
+    image_sources,
+)
 from blixard.services.request_rules import REQUESTS
 
 
@@ -50,15 +55,9 @@ def _wait_vm(request: r.WaitVmRequest) -> None:
         raise invalid("console_text", "belongs to the condition 'console': give both or neither")
 
 
-def _fetch(request: r.FetchVmImageRequest) -> None:
-    if parse_url(request.url).scheme == "http" and not request.sha256:
-        raise invalid(
-            "sha256", "missing: over http only the content's hash tells that nobody changed it"
-        )
-
-
 def _apply_image(request: r.ApplyVmImageRequest) -> None:
-    if not request.sha256 and not request.absent:
+    image_sources.check_import(request)
+    if not request.sha256 and not request.checksum and not request.absent:
         raise invalid("sha256", "missing: the SHA-256 of the content that is to be present")
 
 
@@ -98,7 +97,9 @@ _TOGETHER: Mapping[type, Callable[[Any], None]] = {
     r.AdoptVmRequest: checks_clone.adopt_vm,
     r.WaitVmRequest: _wait_vm,
     r.ExecInVmRequest: guest_checks.arguments,
-    r.FetchVmImageRequest: _fetch,
+    r.ShareVmImageRequest: image_sources.check_import,
+    r.UploadVmImageRequest: image_sources.check_upload,
+    r.FetchVmImageRequest: image_sources.check_fetch,
     r.ApplyVmImageRequest: _apply_image,
     r.GetVmImageRequest: _get_image,
     r.PrefetchVmImageRequest: checks_images.some_nodes,

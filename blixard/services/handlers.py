@@ -69,6 +69,7 @@ def handlers(
         "VmService/ReadVmConsole": vm.read_vm_console,
         "VmImageService/ShareVmImage": imports.share_vm_image,
         "VmImageService/UploadVmImage": imports.upload_vm_image,
+        "VmImageService/GetVmImageUpload": imports.get_vm_image_upload,
         "VmImageService/ApplyVmImage": image.apply_vm_image,
         "VmImageService/GetVmImage": image.get_vm_image,
         "VmImageService/ListVmImages": image.list_vm_images,

@@ -15,7 +15,7 @@ from blixard.model.image import Image
 from blixard.model.record import Outcome
 from blixard.model.tenant import named
 from blixard.security.policy import Resource
-from blixard.services import views
+from blixard.services import image_sources, views
 from blixard.services.actions import UPLOAD
 from blixard.services.arrivals import Arrivals
 from blixard.services.core import Core, Decision, Request
@@ -23,10 +23,11 @@ from blixard.services.image_imports import content
 from blixard.services.image_placing import declared
 from blixard.services.image_records import (
     ApplyMemo,
-    check_same_content,
+    check_same_source,
     decide_place,
     decide_put,
     image_record,
+    is_made_of,
     kept,
     memo_of,
     same_content,
@@ -91,15 +92,19 @@ class ImageService:
         self, ctx: Request, request: r.ApplyVmImageRequest, key: str
     ) -> r.ApplyVmImageReply:
         core = ctx.core
-        stored = await content(ctx, request.sha256)
+        sums, stored = image_sources.expected(request), None
         old = core.state.images.get(key)
-        if old is None and self._no_upload(ctx, key):
-            stored = None  # how else the caller brings it is judged then
-        before = "" if old is None else views.image_text(old)
         if old is not None:
-            check_same_content(old, request.sha256)
+            check_same_source(old, sums)
+            if is_made_of(old, sums):
+                stored = await content(ctx, old.sha256)
+        elif not sums.sha512:
+            stored = await content(ctx, sums.sha256)
+            if self._no_upload(ctx, key):
+                stored = None  # how else the caller brings it is judged then
+        before = "" if old is None else views.image_text(old)
         if stored is None:
-            after = wanted_text(request)
+            after = wanted_text(request, sums)
             return r.ApplyVmImageReply(changed=True, needs_content=True, before=before, after=after)
         new = kept(image_record(ctx, request, stored), old)
         placing = declared(core.state, new, request.placing, request.placing_mask)

@@ -4,25 +4,35 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+
+from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.images.preparing import Published
+from blixard.images.keeping import Kept
+from blixard.images.partial import not_kept
+from blixard.images.published import Published
+from blixard.images.remote.urls import parse_url, same_origin
 from blixard.images.source import open_beneath
 from blixard.images.stored import StoredImage
+from blixard.model import checksums
+from blixard.model import command as c
 from blixard.model import requests as r
+from blixard.model.checksums import Checksums
 from blixard.model.errors import BlixardError, invalid
-from blixard.model.image import ImageFormat
+from blixard.model.image import ImageFormat, SourceFile
+from blixard.model.record import ImageRecord
 from blixard.security.policy import Resource
-from blixard.services import views
+from blixard.services import image_sources, views
 from blixard.services.actions import SEE_IMAGE
 from blixard.services.arrivals import Arrivals
 from blixard.services.core import Core, Request
 from blixard.services.image_records import (
     ImportRequest,
-    check_same_content,
+    check_same_source,
     decide_put,
     image_record,
+    is_made_of,
     same_content,
 )
 from blixard.services.importing import follow, last_item
@@ -33,20 +43,35 @@ class ImageImports:
 
     def __init__(self, arrivals: Arrivals) -> None:
         self._arrivals = arrivals
+        self._steps: dict[str, r.GetVmImageUploadReply] = {}
 
     async def upload_vm_image(self, ctx: Request, request: r.UploadVmImageRequest) -> r.ImageReply:
         """Import the call's body."""
-        if (known := await self._known(ctx, request)) is not None:
+        sums = image_sources.expected(request)
+        if (known := await self._known(ctx, request, sums)) is not None:
             return known
-        body = ctx.call.body
+        body, key = ctx.call.body, _upload_key(ctx, request)
         assert body is not None
-        with fields(size="size_bytes", source=""):
+
+        def stepped(step: str, done: int, total: int) -> None:
+            self._steps[key] = r.GetVmImageUploadReply(
+                step=step, done_bytes=done, total_bytes=total
+            )
+
+        published = Published(
+            progress=stepped,
+            sha512=sums.sha512,
+            keep_as=key if request.resumable else "",
+            kept=await _beginning(ctx.core, key, request),
+        )
+        with fields(size="size_bytes", source=""), ExitStack() as ending:
+            ending.callback(self._steps.pop, key, None)
             async with self._arrivals.importing():
                 upload = await ctx.core.images.begin(
                     size=request.size_bytes or None,
                     declared_format=_format(request.format),
-                    expected_sha256=request.sha256,
-                    published=Published(),
+                    expected_sha256=sums.sha256,
+                    published=published,
                 )
                 async with upload:
                     async for data in body:
@@ -54,22 +79,32 @@ class ImageImports:
                     stored = await upload.commit()
                 return await self._record(ctx, request, stored)
 
+    async def get_vm_image_upload(
+        self, ctx: Request, request: r.GetVmImageUploadRequest
+    ) -> r.GetVmImageUploadReply:
+        """How far the caller's own upload is here, or was when it was interrupted."""
+        key = _upload_key(ctx, request)
+        if (kept := await ctx.core.images.kept(key)) is not None:
+            return r.GetVmImageUploadReply(kept_bytes=kept.size_bytes, kept_sha256=kept.sha256)
+        return self._steps.get(key, r.GetVmImageUploadReply())
+
     async def share_vm_image(
         self, ctx: Request, request: r.ShareVmImageRequest
     ) -> AsyncIterator[r.ImportProgress]:
         """Import a file of the node, telling how far it is several times a second."""
-        if (known := await self._known(ctx, request)) is not None:
+        sums = image_sources.expected(request)
+        if (known := await self._known(ctx, request, sums)) is not None:
             yield last_item(known)
             return
         with fields(source="path"):
             async with self._arrivals.importing(), open_source(ctx.core, request.path) as fd:
                 items = follow(
-                    lambda progress: ctx.core.images.import_fd(
+                    lambda progress, stepped: ctx.core.images.import_fd(
                         fd,
                         declared_format=_format(request.format),
-                        expected_sha256=request.sha256,
+                        expected_sha256=sums.sha256,
                         progress=progress,
-                        published=Published(),
+                        published=Published(progress=stepped, sha512=sums.sha512),
                     ),
                     name=f"import {request.path}",
                     total_bytes=os.fstat(fd).st_size,
@@ -82,17 +117,22 @@ class ImageImports:
         self, ctx: Request, request: r.FetchVmImageRequest
     ) -> AsyncIterator[r.ImportProgress]:
         """Import what a URL leads to, telling how far it is several times a second."""
-        if (known := await self._known(ctx, request)) is not None:
+        sums = image_sources.expected(request, await _listed(ctx.core, request))
+        if (known := await self._known(ctx, request, sums)) is not None:
             yield last_item(known)
             return
+        # A signed URL is another each time, and its file the same.
+        key = _key(ctx, "fetch", str(sums) if sums else request.url)
         with fields(source="url", size="url"):
             async with self._arrivals.importing():
                 items = follow(
-                    lambda progress: ctx.core.fetcher.fetch(
+                    lambda progress, stepped: ctx.core.fetcher.fetch(
                         request.url,
                         declared_format=_format(request.format),
-                        expected_sha256=request.sha256,
+                        expected_sha256=sums.sha256,
                         progress=progress,
+                        published=Published(progress=stepped, sha512=sums.sha512, keep_as=key),
+                        headers=image_sources.headers(request),
                     ),
                     name=f"fetch {request.name}:{request.version}",
                     total_bytes=0,
@@ -115,7 +155,9 @@ class ImageImports:
                 else:
                     yield item
 
-    async def _known(self, ctx: Request, request: ImportRequest) -> r.ImageReply | None:
+    async def _known(
+        self, ctx: Request, request: ImportRequest, sums: Checksums
+    ) -> r.ImageReply | None:
         """The reply that needs no bytes: a repeated request, or the name has this content already.
 
         Under a new name the source counts: its bytes are read, and have to have the hash.
@@ -125,13 +167,15 @@ class ImageImports:
         if outcome is not None:
             image = None if record is None else views.image(record, ctx.core.state)
             return r.ImageReply(image=image, changed=True)
-        if not request.sha256 or record is None:
+        if record is None:
             return None
-        check_same_content(record, request.sha256)
+        check_same_source(record, sums)
+        if not is_made_of(record, sums):
+            return None
         async with self._arrivals.importing():
-            stored = await content(ctx, request.sha256)
+            stored = await content(ctx, record.sha256)
             if stored is None:
-                return None
+                return _elsewhere(ctx, request, record)
             if request.format not in {None, stored.format}:
                 raise invalid("format", f"the content is {stored.format.value}")
             return await self._record(ctx, request, stored)
@@ -142,6 +186,10 @@ class ImageImports:
         request: ImportRequest,
         stored: StoredImage,
     ) -> r.ImageReply:
+        if stored.source is not None:
+            stored = await self._as_before(ctx, request, stored, stored.source)
+        if stored.source is not None:
+            ctx.check_level(c.SOURCE_LEVEL)
         record = image_record(ctx, request, stored)
         same_as = same_content(ctx.core.state, record)
         async with ctx.core.copies.keep(stored.sha256):
@@ -153,7 +201,86 @@ class ImageImports:
             image=views.image(image, ctx.core.state),
             changed=outcome is not None or healed,
             same_as=same_as,
+            warnings=await _warnings(ctx.core, request, stored) if outcome is not None else (),
         )
+
+    async def _as_before(
+        self, ctx: Request, request: ImportRequest, stored: StoredImage, source: SourceFile
+    ) -> StoredImage:
+        """What the name has, where the same file gave other bytes then: by another qemu-img, or
+        since an older version took it for a raw disk.
+        """
+        old = ctx.core.state.images.get(f"{request.name}:{request.version}")
+        if old is None or old.sha256 == stored.sha256 or old.made_of.sha256 != source.sha256:
+            return stored
+        if (there := await content(ctx, old.sha256)) is None:
+            return stored
+        await self._arrivals.forgotten()
+        return replace(
+            there, source=replace(old.made_of, sha512=source.sha512) if source.sha512 else None
+        )
+
+
+def _elsewhere(ctx: Request, request: ImportRequest, record: ImageRecord) -> r.ImageReply | None:
+    """The reply where other nodes have the image, to who could not ask ApplyVmImage first: only
+    this node has read the list with its checksum. Whoever else imports it here means a copy here.
+    """
+    is_whole = bool({*record.holders} - {*record.damaged_on, ctx.core.node})
+    same = request.metadata in ({}, record.metadata) and request.tenant in {"", record.owner}
+    if image_sources.list_url(request) and is_whole and same:
+        return r.ImageReply(image=views.image(record, ctx.core.state))
+    return None
+
+
+def _key(ctx: Request, way: str, what: str) -> str:
+    """Under which an interrupted import is kept: nobody goes on with another's."""
+    who = ctx.call.principal
+    return "\0".join((who.describe(), *who.tenants, way, what))
+
+
+def _upload_key(ctx: Request, request: r.UploadVmImageRequest | r.GetVmImageUploadRequest) -> str:
+    return _key(ctx, "upload", f"{request.name}:{request.version}")
+
+
+async def _beginning(core: Core, key: str, request: r.UploadVmImageRequest) -> Kept | None:
+    """What an upload goes on with. :raises BlixardError: where that is not here."""
+    if not request.offset_bytes:
+        return None
+    kept = await core.images.kept(key)
+    if kept is None or (kept.size_bytes, kept.sha256) != (
+        request.offset_bytes,
+        request.offset_sha256,
+    ):
+        raise not_kept()
+    return kept
+
+
+async def _listed(core: Core, request: r.FetchVmImageRequest) -> str | None:
+    """The list of checksums at the address that a request gives, if it gives one."""
+    if not (address := image_sources.list_url(request)):
+        return None
+    is_its = same_origin(parse_url(address), parse_url(request.url))
+    headers = image_sources.headers(request) if is_its else {}
+    with fields(url="checksum"):
+        data = await core.fetcher.read(address, headers, max_bytes=checksums.TEXT_BYTES_MAX)
+    return checksums.decoded(data)
+
+
+async def _warnings(core: Core, request: ImportRequest, stored: StoredImage) -> tuple[str, ...]:
+    """What was done as it was asked for, and may not have been meant."""
+    found = []
+    if (
+        isinstance(request, r.FetchVmImageRequest)
+        and image_sources.headers(request)
+        and parse_url(request.url).scheme == "http"
+    ):
+        found.append("over http the password and the headers travel unencrypted: use https")
+    if request.format is ImageFormat.RAW and await core.images.is_archive(stored.sha256):
+        found.append(
+            "the archive itself is the raw disk, as declared: for the disk in it, delete the "
+            "image and import it without a format"
+        )
+    return tuple(found)
 
 
 @contextmanager

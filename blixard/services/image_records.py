@@ -10,11 +10,12 @@ from blixard.images.stored import StoredImage
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.checksums import Checksums
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
 from blixard.model.record import ImageRecord, Outcome
 from blixard.model.tenant import SHARED
-from blixard.services import yaml_text
+from blixard.services import image_sources, yaml_text
 from blixard.services.core import Decision, Request
 from blixard.state.cluster import ClusterState
 
@@ -45,6 +46,7 @@ def image_record(
         holders=(ctx.core.node,),
         tenant=_tenant(ctx, request),
         manifest=_manifest(ctx.core.state, stored),
+        source=stored.source or UNSET,
     )
 
 
@@ -79,7 +81,10 @@ def shared_as_it_is(request: r.ApplyVmImageRequest, state: ClusterState) -> bool
     there = state.images.get(f"{request.name}:{request.version}")
     if request.absent or there is None or there.owner != SHARED:
         return False
-    if there.sha256 != request.sha256.lower():
+    try:
+        if not is_made_of(there, image_sources.expected(request)):
+            return False
+    except BlixardError:  # asked before the request is checked, too
         return False
     wanted, placed = request.placing or Placing(), there.placed
     return (
@@ -110,7 +115,11 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
     if old is not None:
         check_same_content(old, record.sha256)
         record = kept(record, old)
-        same = (old.metadata, old.owner) == (record.metadata, record.owner)
+        same = (old.metadata, old.owner, old.source) == (
+            record.metadata,
+            record.owner,
+            record.source,
+        )
         if same and set(record.holders) <= set(old.holders):
             return Decision(body=None)
     encoded = b"" if memo is None else msgspec.msgpack.encode(memo)
@@ -137,7 +146,10 @@ def kept(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
     tenant = old.tenant if new.tenant is UNSET else new.tenant
     metadata = new.metadata or old.metadata
     placing = old.placing if new.placing is UNSET else new.placing
-    return replace(new, metadata=metadata, tenant=tenant, placing=placing)
+    # One content may be published in several files: the first stays, but for one with a SHA-512.
+    says_more = old.source is UNSET or (new.made_of.sha512 and not old.made_of.sha512)
+    source = new.source if says_more else old.source
+    return replace(new, metadata=metadata, tenant=tenant, placing=placing, source=source)
 
 
 def same_content(state: ClusterState, new: ImageRecord) -> str:
@@ -157,14 +169,40 @@ def check_same_content(record: ImageRecord, sha256: str) -> None:
         )
 
 
-def wanted_text(request: r.ApplyVmImageRequest) -> str:
+def is_made_of(record: ImageRecord, sums: Checksums) -> bool:
+    """Whether checksums are known to be those of an image, or of the file that it was made of."""
+    source = record.made_of
+    known = sums.sha256 in {"", record.sha256, source.sha256} and sums.sha512 in {"", source.sha512}
+    return bool(sums) and known
+
+
+def check_same_source(record: ImageRecord, sums: Checksums) -> None:
+    """:raises BlixardError: ALREADY_EXISTS where the name is known to stand for another file."""
+    source = record.made_of
+    if sums.sha256 not in {"", record.sha256, source.sha256}:
+        if not source.form:
+            check_same_content(record, sums.sha256)
+        had, given = f"sha256 {source.sha256}", sums.sha256
+    elif source.sha512 and sums.sha512 not in {"", source.sha512}:
+        had, given = f"sha512 {source.sha512}", sums.sha512
+    else:
+        return
+    raise BlixardError(
+        Code.ALREADY_EXISTS,
+        f"image {record.key} exists, made of a file with {had}, not {given}; an image's content "
+        "never changes: choose another version",
+        field="version",
+    )
+
+
+def wanted_text(request: r.ApplyVmImageRequest, sums: Checksums) -> str:
     """An image as it is declared, as YAML, before its content is here."""
     placing = request.placing or Placing()
     return yaml_text.dump(
         {
             "name": request.name,
             "version": request.version,
-            "sha256": request.sha256,
+            **({"sha256": sums.sha256} if sums.sha256 else {"sha512": sums.sha512}),
             "size_bytes": request.size_bytes,
             "metadata": dict(sorted(request.metadata.items())),
             **{name: said for name in request.placing_mask if (said := getattr(placing, name))},

@@ -6,9 +6,13 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Generic, TypeVar
 
+from msgspec.structs import replace
+
 from blixard.aiokit.tasks import spawn
+from blixard.images.published import StepProgress
 from blixard.images.stored import StoredImage
 from blixard.images.verifying import Progress
 from blixard.model import requests as r
@@ -57,17 +61,30 @@ async def watched(
 
 
 async def follow(
-    start: Callable[[Progress], Coroutine[Any, Any, StoredImage]], *, name: str, total_bytes: int
+    start: Callable[[Progress, StepProgress], Coroutine[Any, Any, StoredImage]],
+    *,
+    name: str,
+    total_bytes: int,
 ) -> AsyncGenerator[r.ImportProgress | StoredImage, None]:
     """Run an import as `watched` does; what is stored is the last item."""
-    async with aclosing(watched(start, name=name, total_bytes=total_bytes)) as items:
+    step = ""
+
+    def started(progress: Progress) -> Coroutine[Any, Any, StoredImage]:
+        def stepped(now: str, done_bytes: int, of_bytes: int | None) -> None:
+            nonlocal step
+            step = now
+            progress(done_bytes, of_bytes)
+
+        return start(partial(stepped, ""), stepped)
+
+    async with aclosing(watched(started, name=name, total_bytes=total_bytes)) as items:
         async for item in items:
             if isinstance(item, Finished):
                 size = item.result.size_bytes
                 yield progress_item(ImportPhase.RECORDING, (size, size))
                 yield item.result
             else:
-                yield progress_item(ImportPhase.COPYING, item)
+                yield replace(progress_item(ImportPhase.COPYING, item), step=step)
 
 
 def progress_item(phase: ImportPhase, done: tuple[int, int]) -> r.ImportProgress:
@@ -85,6 +102,7 @@ def last_item(reply: r.ImageReply) -> r.ImportProgress:
         image=reply.image,
         changed=reply.changed,
         same_as=reply.same_as,
+        warnings=reply.warnings,
     )
 
 

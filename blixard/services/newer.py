@@ -29,6 +29,7 @@ _METHODS = {
 }
 _FIELDS = {
     "platform": c.PLATFORM_LEVEL,
+    "checksum": c.SOURCE_LEVEL,
     "new_tenant": c.TEAMS_LEVEL,
     "delegated": c.TEAMS_LEVEL,
     "home": c.PLACEMENT_LEVEL,

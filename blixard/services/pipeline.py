@@ -22,7 +22,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.older_form import older_form
 from blixard.model.record import VmRecord
-from blixard.model.requests import JoinClusterRequest
+from blixard.model.requests import FetchVmImageRequest, JoinClusterRequest
 from blixard.model.vm import VmSpec
 from blixard.observability.metrics import Metrics
 from blixard.schema.methods import Effect, Where
@@ -307,6 +307,10 @@ def digest(call: Call, secrets: SecretBox) -> str:
     if isinstance(request, JoinClusterRequest):
         # A repeated request is the same one some time later.
         request = structs.replace(request, now_ms=0, shows="")
+    if isinstance(request, FetchVmImageRequest):
+        hidden = {name: secrets.fingerprint(value) for name, value in request.headers.items()}
+        password = secrets.fingerprint(request.password)
+        request = structs.replace(request, password=password, headers=hidden)
     spec = getattr(request, "spec", None)
     if isinstance(spec, VmSpec) and spec.user_data:
         spec = structs.replace(spec, user_data=secrets.fingerprint(spec.user_data))

@@ -34,7 +34,7 @@ from blixard.model.validate import (
 from blixard.model.vm import Power, WaitCondition
 from blixard.model.vm_fields import BY_NAME
 from blixard.scheduler.several import AT_ONCE_MAX
-from blixard.services import audit_search
+from blixard.services import audit_search, image_sources
 from blixard.services import checks_governing as governing
 from blixard.services import checks_images as images
 from blixard.services import checks_joining as joining
@@ -140,7 +140,8 @@ _NEW_VM = {**_OWNER, **_SPEC, "power": _NEW_POWER}
 _STOP = {**_VM, "timeout_seconds": _seconds(STOP_SECONDS_MAX)}
 _SIZE = Rule(_not_negative, {"minimum": 0})
 _IMAGE = {"name": IMAGE_NAME, "version": IMAGE_VERSION}
-_IMPORT = {**_IMAGE_OWNER, **_IMAGE, "metadata": images.METADATA, "sha256": optional(SHA256)}
+_IMPORT = {**_IMAGE_OWNER, **_IMAGE, "metadata": images.METADATA}
+_IMPORT |= dict.fromkeys(("sha256", "checksum"), image_sources.CHECKSUM)
 _NODE = {"node": optional(VM_NAME)}
 _MAYBE_IMAGE = {"name": optional(IMAGE_NAME), "version": optional(IMAGE_VERSION)}
 _MEMBER_OR_ASKED = {"name": optional(VM_NAME)}
@@ -264,9 +265,16 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         **_IMPORT,
         "path": Rule(_path, v.absolute(PATH_MAX), required=True),
     },
-    r.UploadVmImageRequest: {**_IMPORT, "size_bytes": _SIZE},
+    r.UploadVmImageRequest: {
+        **_IMPORT,
+        "size_bytes": _SIZE,
+        "offset_bytes": _SIZE,
+        "offset_sha256": optional(SHA256),
+    },
+    r.GetVmImageUploadRequest: _IMAGE,
     r.FetchVmImageRequest: {
         **_IMPORT,
+        **image_sources.LOGIN,
         "url": Rule(lambda value, field: parse_url(value), {"maxLength": URL_MAX}, required=True),
     },
     r.ApplyVmImageRequest: {

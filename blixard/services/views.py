@@ -161,6 +161,7 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
         damaged_on=record.damaged_on,
         tenant=record.owner,
         placing=record.placed,
+        source=record.source or None,
     )
 
 

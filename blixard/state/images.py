@@ -56,6 +56,8 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
         image = replace(
             old, metadata=image.metadata, holders=holders, tenant=tenant, manifest=manifest
         )
+        if command.level >= c.SOURCE_LEVEL and body.image.source is not UNSET:
+            image = replace(image, source=body.image.source)
     return replace(state, images=state.images.insert(image.key, image)), image.key
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import bz2
+import os
 import random
 import struct
 import subprocess
@@ -9,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.preparing import Published
+from blixard.images.published import Published
 from blixard.images.store import ImageStore
 from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
@@ -107,3 +110,25 @@ async def test_a_declared_format_is_that_of_the_image(store: ImageStore, disks: 
     assert (await taken(store, (disks / "vdi").read_bytes(), "qcow2")).format is ImageFormat.QCOW2
     fixed = (disks / "fixed vhd").read_bytes()
     assert (await taken(store, fixed, "raw")).size_bytes == len(fixed)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+async def test_the_unpacker_is_not_root_and_ends_with_its_import(store: ImageStore) -> None:
+    content, working = bz2.compress(bytes(8 * MIB)) * 500, asyncio.Event()
+
+    def progress(step: str, done: int, total: int) -> None:
+        if done:
+            working.set()
+
+    upload = await store.begin(size=len(content), published=Published(progress=progress))
+    await upload.write(content)
+    task = asyncio.get_running_loop().create_task(upload.commit())
+    await working.wait()
+    children = " ".join(one.read_text() for one in Path("/proc/self/task").glob("*/children"))
+    processes = (Path("/proc", pid) for pid in children.split())
+    [unpacker] = (one for one in processes if b"unpacker" in (one / "cmdline").read_bytes())
+    status = (unpacker / "status").read_text()
+    task.cancel()
+    await asyncio.wait({task})
+    assert "\nUid:\t0" not in status and "CapEff:\t0000000000000000" in status
+    assert not unpacker.exists() and list(store.root.rglob("*.partial")) == []

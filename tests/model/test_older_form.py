@@ -16,7 +16,12 @@ from blixard.schema.methods import METHODS
 
 SINCE = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
 SINCE |= {"new_tenant", "delegated", "platform", "home"}
+IMPORTS = {"tenant", "checksum"}
 OLDER = {
+    r.ShareVmImageRequest: IMPORTS,
+    r.ApplyVmImageRequest: IMPORTS | {"placing", "placing_mask"},
+    r.FetchVmImageRequest: IMPORTS | {"username", "password", "headers"},
+    r.UploadVmImageRequest: IMPORTS | {"resumable", "offset_bytes", "offset_sha256"},
     r.JoinClusterRequest: {"shows"},
     r.RenewCertificateRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},

@@ -26,7 +26,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, QuotaRecord
-from blixard.model.image import ImageRules, Placing
+from blixard.model.image import ImageRules, Placing, SourceFile
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.operation import (
     MigrationWay,
@@ -180,6 +180,8 @@ async def image_names(node: InProcessNode) -> None:
     names = [replace(tiny, version=version) for version in ("disc", "spare")]
     for one in names:
         await node.propose(c.PutImage(image=one))
+    source = SourceFile(form="vmdk in tar", sha256="cd" * 32, sha512="ef" * 64)
+    await node.propose(c.PutImage(image=replace(names[1], source=source)))
     await node.apply("named", image="tiny:1", cdrom="tiny:disc")
     await node.wait("named", WaitCondition.STOPPED)
     vm = node.vm("named")

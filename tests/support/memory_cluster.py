@@ -476,6 +476,10 @@ class MemoryCluster:
         return r.ImageReply(image=found)
 
     async def _delete_image(self, request: r.DeleteVmImageRequest) -> Value:
+        if (request.name, request.version) not in self.images:
+            raise BlixardError(
+                Code.NOT_FOUND, f"there is no image {request.name}:{request.version}"
+            )
         return r.ImageReply(image=self.images.pop((request.name, request.version)), changed=True)
 
     async def _status(self, _request: r.GetClusterStatusRequest) -> Value:

@@ -1,8 +1,7 @@
-"""Images: in by upload, path and URL, out to a file, and their records."""
+"""Images: their way out to a file, and their records."""
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
@@ -10,89 +9,16 @@ from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.client.calls.base import Calls, present
+from blixard.client.calls.base import present
+from blixard.client.calls.image_imports import ImageImportCalls
 from blixard.client.download import FileTarget
-from blixard.client.upload import FileBody, Progress
+from blixard.client.upload import Progress
 from blixard.model import requests as r
-from blixard.model.image import Image, ImageFormat
+from blixard.model.image import Image
 
 
-class ImageCalls(Calls):
+class ImageCalls(ImageImportCalls):
     """A group of AsyncClient's calls."""
-
-    async def upload_image(
-        self,
-        path: str | os.PathLike[str],
-        name: str,
-        version: str,
-        *,
-        format: ImageFormat | None = None,  # noqa: A002 - the field's name in the schema
-        sha256: str = "",
-        metadata: Mapping[str, str] | None = None,
-        progress: Progress | None = None,
-        tenant: str = "",
-    ) -> r.ImageReply:
-        """Send a local file to the cluster's store.
-
-        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read.
-        """
-        body = await asyncio.to_thread(FileBody, Path(path), progress)
-        request = r.UploadVmImageRequest(
-            name=name,
-            version=version,
-            format=format,
-            sha256=sha256,
-            size_bytes=body.size_bytes,
-            metadata=dict(metadata or {}),
-            tenant=tenant,
-        )
-        return await self._send(request, r.ImageReply, body)
-
-    def share_image(
-        self,
-        path: str,
-        name: str,
-        version: str,
-        *,
-        format: ImageFormat | None = None,  # noqa: A002 - the field's name in the schema
-        sha256: str = "",
-        metadata: Mapping[str, str] | None = None,
-        tenant: str = "",
-    ) -> AsyncGenerator[r.ImportProgress, None]:
-        """Import a file that lies on the node; the last item has the image."""
-        request = r.ShareVmImageRequest(
-            name=name,
-            version=version,
-            path=path,
-            format=format,
-            sha256=sha256,
-            metadata=dict(metadata or {}),
-            tenant=tenant,
-        )
-        return self._items(request, r.ImportProgress)
-
-    def fetch_image(
-        self,
-        url: str,
-        name: str,
-        version: str,
-        *,
-        format: ImageFormat | None = None,  # noqa: A002 - the field's name in the schema
-        sha256: str = "",
-        metadata: Mapping[str, str] | None = None,
-        tenant: str = "",
-    ) -> AsyncGenerator[r.ImportProgress, None]:
-        """Have the node import an http, https or sftp URL; the last item has the image."""
-        request = r.FetchVmImageRequest(
-            name=name,
-            version=version,
-            url=url,
-            format=format,
-            sha256=sha256,
-            metadata=dict(metadata or {}),
-            tenant=tenant,
-        )
-        return self._items(request, r.ImportProgress)
 
     def verify_image(self, name: str, version: str) -> AsyncGenerator[r.VerifyProgress, None]:
         """Have the node hash its file of an image again; the last item says what is wrong."""
@@ -136,6 +62,7 @@ class ImageCalls(Calls):
         *,
         absent: bool = False,
         sha256: str = "",
+        checksum: str = "",
         size_bytes: int = 0,
         metadata: Mapping[str, str] | None = None,
         dry_run: bool = False,
@@ -151,6 +78,7 @@ class ImageCalls(Calls):
             metadata=dict(metadata or {}),
             dry_run=dry_run,
             tenant=tenant,
+            checksum=checksum,
         )
         return await self._ask(request, r.ApplyVmImageReply)
 

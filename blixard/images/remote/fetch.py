@@ -5,25 +5,28 @@ from __future__ import annotations
 import asyncio
 import random
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import msgspec
 import structlog
 from yarl import URL
 
 from blixard.images.comparing import Comparison
+from blixard.images.keeping import Kept
+from blixard.images.published import Published
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.connect import Connector
 from blixard.images.remote.replies import Again, Body, Moved, Position, judge
 from blixard.images.remote.resolving import Interrupted, Resolve, resolve_with_system
 from blixard.images.remote.ssh import Sftp, SftpAccess
-from blixard.images.remote.urls import parse_url, redirected, shown
+from blixard.images.remote.urls import parse_url, redirected, same_origin, shown
 from blixard.images.store import ImageStore
 from blixard.images.stored import StoredImage
 from blixard.images.upload import Upload
 from blixard.images.verifying import Progress
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, invalid
 
 REDIRECTS_MAX = 5
 READ_BYTES = 1 << 20
@@ -88,10 +91,14 @@ class Fetcher:
         declared_format: str = "",
         expected_sha256: str = "",
         progress: Progress | None = None,
+        published: Published | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> StoredImage:
-        """Take in what a URL leads to; on failure or cancellation nothing of it stays.
+        """Take in what a URL leads to; on failure nothing of it stays, unless `published` asks.
 
         :param expected_sha256: the content's hash, or ``""`` to take any content.
+        :param published: as for `ImageStore.begin`; what is kept under its key is gone on with.
+        :param headers: go to the URL's own origin, and to no other that it redirects to.
         :raises BlixardError: as `ImageStore.begin` and `Upload.commit` do. Field ``url``:
             INVALID_ARGUMENT; PERMISSION_DENIED for an address that may not be connected to;
             NOT_FOUND; FAILED_PRECONDITION where the server does not give the whole file;
@@ -99,17 +106,39 @@ class Fetcher:
         """
         start = parse_url(url)
         async with self._turns:
-            transfer = _Transfer(self._store, declared_format, expected_sha256, progress)
+            transfer = _Transfer(self._store, declared_format, expected_sha256, progress, published)
             try:
-                await self._receive_in_time(start, transfer)
+                await transfer.look_for_beginning()
+                await self._receive_in_time(start, headers or {}, transfer)
                 return await transfer.commit()
             finally:
-                await transfer.abort()
+                await transfer.interrupt()
 
-    async def _receive_in_time(self, start: URL, transfer: _Transfer) -> None:
+    async def read(self, url: str, headers: Mapping[str, str], *, max_bytes: int) -> bytes:
+        """A small file, at one attempt. :raises BlixardError: field ``url``, as `fetch`."""
+        start, data = parse_url(url), b""
+        try:
+            async with (
+                asyncio.timeout(self._limits.connect_seconds + self._limits.idle_seconds),
+                self._reply(start, headers, Position(verified=True)) as (reply, answer),
+            ):
+                if isinstance(answer, Again):
+                    raise Interrupted(answer.reason)
+                async for piece in reply:
+                    data += piece
+                    if len(data) > max_bytes:
+                        raise invalid("url", f"{shown(start)} is longer than {max_bytes} bytes")
+        except (Interrupted, TimeoutError) as error:
+            message = f"{shown(start)}: {str(error) or 'the server is too slow'}"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field="url") from error
+        return data
+
+    async def _receive_in_time(
+        self, start: URL, headers: Mapping[str, str], transfer: _Transfer
+    ) -> None:
         try:
             async with asyncio.timeout(self._limits.total_seconds):
-                await self._receive(start, transfer)
+                await self._receive(start, headers, transfer)
         except TimeoutError as error:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
@@ -117,13 +146,13 @@ class Fetcher:
                 field="url",
             ) from error
 
-    async def _receive(self, start: URL, transfer: _Transfer) -> None:
+    async def _receive(self, start: URL, headers: Mapping[str, str], transfer: _Transfer) -> None:
         """All bytes, over several connections where one breaks."""
         failures = restarts = 0
         while True:
             before = transfer.position.offset
             try:
-                async with self._reply(start, transfer.position) as (reply, answer):
+                async with self._reply(start, headers, transfer.position) as (reply, answer):
                     if isinstance(answer, Body):
                         await transfer.take(answer.position, reply)
                         return
@@ -154,7 +183,7 @@ class Fetcher:
 
     @asynccontextmanager
     async def _reply(
-        self, start: URL, position: Position
+        self, start: URL, headers: Mapping[str, str], position: Position
     ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Again]]:
         """The reply that is no redirect: each hop is judged and connected to by itself."""
         url = start
@@ -163,7 +192,8 @@ class Fetcher:
                 yield found
             return
         for _ in range(REDIRECTS_MAX + 1):
-            async with self._connector.get(url, position.request_headers()) as reply:
+            sent = headers if same_origin(url, start) else {}
+            async with self._connector.get(url, {**sent, **position.request_headers()}) as reply:
                 try:
                     answer = judge(reply.status, reply.headers, position)
                 except BlixardError as error:
@@ -191,14 +221,31 @@ class _Transfer:
     """What has arrived so far, and the upload that it went into."""
 
     def __init__(
-        self, store: ImageStore, declared_format: str, sha256: str, progress: Progress | None
+        self,
+        store: ImageStore,
+        declared_format: str,
+        sha256: str,
+        progress: Progress | None,
+        published: Published | None,
     ) -> None:
         self._store = store
         self._declared_format = declared_format
         self._sha256 = sha256
         self._progress = progress
         self._upload: Upload | Comparison | None = None
-        self.position = Position(verified=bool(sha256))
+        self._published = published
+        self._kept: Kept | None = None
+        self.position = Position(verified=bool(sha256 or (published and published.sha512)))
+
+    async def look_for_beginning(self) -> None:
+        """Stand where an earlier import was interrupted, if one was."""
+        if self._published is None or not self._published.keep_as:
+            return
+        self._kept = kept = await self._store.kept(self._published.keep_as)
+        if kept is not None:
+            self.position = msgspec.structs.replace(
+                self.position, offset=kept.size_bytes, total=kept.total_bytes, etag=kept.etag
+            )
 
     async def take(self, position: Position, body: AsyncIterator[bytes]) -> None:
         """Take in a reply's body, which begins at ``position``, to its end.
@@ -209,11 +256,7 @@ class _Transfer:
             await self.restart()
         self.position = position
         if self._upload is None:
-            self._upload = await self._store.begin(
-                size=position.total,
-                declared_format=self._declared_format,
-                expected_sha256=self._sha256,
-            )
+            self._upload = await self._begin(position)
         self._report()
         async for data in body:
             await self._upload.write(data)
@@ -223,10 +266,29 @@ class _Transfer:
         if self.position.total is not None and self.position.offset < self.position.total:
             raise Interrupted("the server sent less than it announced")
 
+    async def _begin(self, position: Position) -> Upload | Comparison:
+        published = self._published
+        if published is not None:
+            published = replace(published, kept=self._kept, etag=position.etag)
+            if not position.etag and not position.verified:  # nothing could tell the rest
+                published = replace(published, keep_as="")
+        try:
+            return await self._store.begin(
+                size=position.total,
+                declared_format=self._declared_format,
+                expected_sha256=self._sha256,
+                published=published,
+            )
+        except BlixardError as error:
+            if error.field == "offset_bytes":
+                raise Interrupted("what had arrived is gone", restart=True) from error
+            raise
+
     async def restart(self) -> None:
         """Forget what has arrived."""
-        await self.abort()
-        self._upload = None
+        if self._upload is not None:
+            await self._upload.abort()
+        self._upload = self._kept = None
         self.position = Position(verified=self.position.verified)
 
     async def commit(self) -> StoredImage:
@@ -234,10 +296,10 @@ class _Transfer:
         assert self._upload is not None
         return await self._upload.commit()
 
-    async def abort(self) -> None:
-        """Remove what is not committed."""
+    async def interrupt(self) -> None:
+        """End it, if it is not committed: see `Upload.interrupt`."""
         if self._upload is not None:
-            await self._upload.abort()
+            await self._upload.interrupt()
 
     def _report(self) -> None:
         if self._progress is not None:

@@ -84,6 +84,11 @@ def judge(status: int, headers: Mapping[str, str], at: Position) -> Body | Moved
         return Again(reason=f"the server answered {status}")
     if status in {404, 410}:
         raise BlixardError(Code.NOT_FOUND, f"the server answered {status}", field="url")
+    if status in {401, 403}:
+        raise _refused(
+            f"the server answered {status}: it wants a user and a password or a header "
+            "(--user, --header), or other ones"
+        )
     if status == 416 and at.resumable:
         return Again(reason="the content became shorter", restart=True)
     if status not in {200, 206} or (status == 206 and not at.resumable):

@@ -41,7 +41,11 @@ def parse_url(text: str) -> URL:
     if url.scheme == "sftp":
         _check_sftp(url, text)
     elif "@" in url.raw_authority:
-        raise invalid("url", "it holds a user name or a password, which a URL is no place for")
+        raise invalid(
+            "url",
+            "it holds a user name or a password, which a URL is no place for: "
+            "give them apart (--user; username and password)",
+        )
     if not host or port == 0 or not _is_host(host):
         raise invalid("url", "it names no host: https://HOST/PATH does")
     return url.with_fragment(None)
@@ -71,6 +75,12 @@ def redirected(url: URL, location: str) -> URL:
             field="url",
         )
     return target
+
+
+def same_origin(one: URL, other: URL) -> bool:
+    """Whether two URLs lead to the same server, so that it may get the same secrets."""
+    first, second = ((url.scheme, (url.raw_host or "").lower(), url.port) for url in (one, other))
+    return first == second
 
 
 def shown(url: URL) -> str:

@@ -7,7 +7,11 @@ from blixard.model.image import Image, ImageFormat, ImportPhase, Placing
 
 
 class ShareVmImageRequest(Value, frozen=True):
-    """`path` lies on the node; `format` None means detect; `sha256` empty means not checked."""
+    """`path` lies on the node; `format` None means detect.
+
+    `sha256` and `checksum` are the source's, as it is published; empty means not checked.
+    `checksum` may be a SHA-512, and both may be lines of a list such as SHA256SUMS.
+    """
 
     name: str = ""
     version: str = ""
@@ -16,10 +20,15 @@ class ShareVmImageRequest(Value, frozen=True):
     sha256: str = ""
     metadata: dict[str, str] = {}
     tenant: str = ""
+    checksum: str = ""
 
 
 class FetchVmImageRequest(Value, frozen=True):
-    """`url` is http, https or sftp; an http one needs `sha256`. Else as ShareVmImageRequest."""
+    """`url` is http, https or sftp; an http one needs a checksum. Else as ShareVmImageRequest.
+
+    `checksum` may also be the https address of a list. `username`, `password` and `headers` go to
+    the URL's own server, and are kept nowhere.
+    """
 
     name: str = ""
     version: str = ""
@@ -28,10 +37,18 @@ class FetchVmImageRequest(Value, frozen=True):
     sha256: str = ""
     metadata: dict[str, str] = {}
     tenant: str = ""
+    checksum: str = ""
+    username: str = ""
+    password: str = ""
+    headers: dict[str, str] = {}
 
 
 class ImportProgress(Value, frozen=True):
-    """The last item has phase DONE, the image, and what else ImageReply says."""
+    """The last item has phase DONE, the image, and what else ImageReply says.
+
+    `step` says what the bytes of phase COPYING count, where that is not their arrival: resuming,
+    unpacking, converting or hashing.
+    """
 
     phase: ImportPhase = ImportPhase.COPYING
     done_bytes: int = 0
@@ -40,10 +57,15 @@ class ImportProgress(Value, frozen=True):
     changed: bool = False
     same_as: str = ""
     warnings: tuple[str, ...] = ()
+    step: str = ""
 
 
 class UploadVmImageRequest(Value, frozen=True):
-    """`size_bytes` 0 means unknown; otherwise the body must have exactly that length."""
+    """`size_bytes` 0 means unknown; otherwise the file must have exactly that length.
+
+    What arrives of a `resumable` one is kept if it is interrupted. GetVmImageUpload then gives the
+    `offset_bytes` at which a later body begins, and the `offset_sha256` of what is before them.
+    """
 
     name: str = ""
     version: str = ""
@@ -52,6 +74,27 @@ class UploadVmImageRequest(Value, frozen=True):
     size_bytes: int = 0
     metadata: dict[str, str] = {}
     tenant: str = ""
+    checksum: str = ""
+    resumable: bool = False
+    offset_bytes: int = 0
+    offset_sha256: str = ""
+
+
+class GetVmImageUploadRequest(Value, frozen=True):
+    name: str = ""
+    version: str = ""
+
+
+class GetVmImageUploadReply(Value, frozen=True):
+    """The caller's own upload on this node: what an interrupted one has left, and the `step` of one
+    whose bytes are all here.
+    """
+
+    kept_bytes: int = 0
+    kept_sha256: str = ""
+    step: str = ""
+    done_bytes: int = 0
+    total_bytes: int = 0
 
 
 class ApplyVmImageRequest(Value, frozen=True):
@@ -70,6 +113,7 @@ class ApplyVmImageRequest(Value, frozen=True):
     tenant: str = ""
     placing: Placing | None = None
     placing_mask: tuple[str, ...] = ()
+    checksum: str = ""
 
 
 class ApplyVmImageReply(Value, frozen=True):

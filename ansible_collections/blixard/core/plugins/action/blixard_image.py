@@ -5,8 +5,9 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE
+from ansible_collections.blixard.core.plugins.module_utils._checksums import resolved
 from ansible_collections.blixard.core.plugins.module_utils._errors import naming
-from ansible_collections.blixard.core.plugins.module_utils._image import checked_sha256, ensure
+from ansible_collections.blixard.core.plugins.module_utils._image import checked, ensure
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
 
 
@@ -28,7 +29,9 @@ class ActionModule(ApiAction):
             return result
         path = self.find_file("controller_path", params["controller_path"])
         with naming({"path": "controller_path"}):
-            args["sha256"] = checked_sha256(path, params["sha256"])
+            sums = checked(path, resolved(params))
+        args = {option: value for option, value in args.items() if option not in ("sha256", "checksum")}
+        args.update(sums)
         if not self._task.async_val:  # an async task can run its module only once
             # Images are large, and the checksum is enough if the cluster has the content.
             result = super().on_target(dict(args), params, task_vars)

@@ -156,6 +156,10 @@ IMAGE = {
         node_path={"type": "str"},
         url={"type": "str"},
         sha256={"type": "str"},
+        checksum={"type": "str"},
+        url_username={"type": "str"},
+        url_password={"type": "str", "no_log": True},
+        url_headers={"type": "dict", "no_log": True},
         format={"type": "str", "choices": ["auto", "raw", "qcow2"], "default": "auto"},
         metadata={"type": "dict"},
         tenant={"type": "str"},
@@ -165,7 +169,7 @@ IMAGE = {
         wait={"type": "bool", "default": True},
         wait_timeout={"type": "int", "default": 3600},
     ),
-    "mutually_exclusive": [("path", "controller_path", "node_path", "url")],
+    "mutually_exclusive": [("path", "controller_path", "node_path", "url"), ("sha256", "checksum")],
 }
 
 IMAGE_INFO = {

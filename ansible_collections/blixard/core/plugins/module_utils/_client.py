@@ -116,9 +116,10 @@ class Client:
 
         return self._run(_unrepeated(attempt) if once else attempt, TRANSFER_SECONDS)
 
-    def upload(self, method, request, path, size):
-        """Sends the file `path` of `size` bytes after `request`; returns the reply.
+    def upload(self, method, request, path, size, offset=0, silence=UPLOAD_SILENCE_SECONDS):
+        """Sends the file `path` of `size` bytes, from `offset` on, after `request`; returns the reply.
 
+        :param silence: how many seconds the node may say nothing.
         :raises ApiError: as `call`, or for field ``path`` when the file changed meanwhile.
         """
         target = "{0}?request={1}".format(method, quote(json.dumps(request), safe=""))
@@ -126,8 +127,8 @@ class Client:
         def attempt(connection, headers, endpoint):
             headers.pop("Blixard-Timeout")
             headers["Content-Type"] = "application/octet-stream"
-            set_timeout(connection, max(self.timeout, UPLOAD_SILENCE_SECONDS))
-            response = upload(connection, "/v1/" + target, headers, path, size)
+            set_timeout(connection, max(self.timeout, silence))
+            response = upload(connection, "/v1/" + target, headers, path, size, offset)
             try:
                 return _reply(response, endpoint)
             finally:

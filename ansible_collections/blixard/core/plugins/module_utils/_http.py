@@ -13,6 +13,7 @@ import os
 import select
 import socket
 import ssl
+import sys
 
 from ansible_collections.blixard.core.plugins.module_utils._address import AddressError, read_all
 from ansible_collections.blixard.core.plugins.module_utils._errors import (
@@ -129,8 +130,8 @@ def set_timeout(connection, seconds):
         connection.sock.settimeout(seconds)
 
 
-def upload(connection, target, headers, path, size):
-    """POST the first `size` bytes of the file `path`; returns the response, unread.
+def upload(connection, target, headers, path, size, offset=0):
+    """POST the bytes from `offset` to `size` of the file `path`; returns the response, unread.
 
     The server judges the request before it is sent a body. The connection cannot be reused
     when it refused: what it would read next is undefined.
@@ -140,14 +141,14 @@ def upload(connection, target, headers, path, size):
     connection.putrequest("POST", target)
     for name, value in headers.items():
         connection.putheader(name, value)
-    connection.putheader("Content-Length", str(size))
+    connection.putheader("Content-Length", str(size - offset))
     connection.putheader("Expect", "100-continue")
     connection.endheaders()
     refusal = _refusal(connection.sock)
     if refusal is not None:
         return refusal
     try:
-        _send_file(connection, path, size)
+        _send_file(connection, path, size, offset)
     except (BrokenPipeError, ConnectionResetError) as error:
         try:  # the server may have said why before it closed
             return connection.getresponse()
@@ -156,9 +157,10 @@ def upload(connection, target, headers, path, size):
     return connection.getresponse()
 
 
-def _send_file(connection, path, size):
-    left = size
+def _send_file(connection, path, size, offset):
+    left = size - offset
     with open(path, "rb") as source:
+        source.seek(offset)
         while left:
             data = source.read(min(CHUNK_BYTES, left))
             if not data:
@@ -224,11 +226,17 @@ def file_size(path):
 
 def file_sha256(path):
     """Hex SHA-256 of a file, read in pieces. :raises ApiError: when it cannot be read."""
-    digest = hashlib.sha256()
+    return file_hash(path, "sha256")
+
+
+def file_hash(path, algorithm, count=sys.maxsize):
+    """The same by any algorithm, of its first `count` bytes."""
+    digest = hashlib.new(algorithm)
     try:
         with open(path, "rb") as source:
-            for data in iter(lambda: source.read(CHUNK_BYTES), b""):
+            for data in iter(lambda: source.read(min(CHUNK_BYTES, count)), b""):
                 digest.update(data)
+                count -= len(data)
     except OSError as error:
         raise _unreadable(path, error) from error
     return digest.hexdigest()

@@ -7,23 +7,28 @@
 from __future__ import annotations
 
 import json
-import re
 
+from ansible_collections.blixard.core.plugins.module_utils._checksums import is_url, resolved
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
-from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256, file_size
+from ansible_collections.blixard.core.plugins.module_utils._http import file_hash, file_size
 from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, text_map
 
 WATCH_SILENCE_SECONDS = 90.0
 """A node that watches transfers says something three times a minute at least."""
 IMPORT_SILENCE_SECONDS = 300.0
 """A node reports the progress of an import far more often than this."""
+RESUMED_BYTES_MIN = 4 << 20
+"""Of a shorter upload a node keeps nothing."""
+
+_LOGIN = {"url_username": "username", "url_password": "password", "url_headers": "headers"}
 
 
 def ensure(client, params, check_mode):
     """Bring one image record to `params`; returns the task's result. :raises ApiError: see there."""
-    if params["sha256"] and not re.fullmatch("[0-9a-fA-F]{64}", params["sha256"]):
-        message = "{0!r} is not 64 hexadecimal digits".format(params["sha256"])
-        raise ApiError("invalid_argument", message, field="sha256")
+    params = resolved(params)
+    for option in _LOGIN:
+        if params[option] and not params["url"] and params["state"] == "present":
+            raise ApiError("invalid_argument", "it goes with url", field=option)
     if params["state"] == "absent":
         return _absent(client, params, check_mode)
     result = _present(client, params, check_mode)
@@ -41,7 +46,9 @@ def _present(client, params, check_mode):
             return _from_path(client, dict(params, path=params["controller_path"]), check_mode)
     if params["path"]:
         return _from_path(client, params, check_mode)
-    if params["sha256"]:
+    if is_url(params["checksum"]):  # the node alone reads the list
+        return (_from_url if check_mode else _from_node)(client, params, check_mode)
+    if _sums(params):
         return _from_node_checked(client, params, check_mode)
     if params["url"]:
         return _from_url(client, params, check_mode)
@@ -136,39 +143,74 @@ def _spread(client, params, result):
 
 
 def _from_path(client, params, check_mode):
-    size = file_size(params["path"])
-    wanted = dict(
-        _wanted(params), sha256=params["sha256"] or file_sha256(params["path"]), size_bytes=size
-    )
+    size, sums = file_size(params["path"]), _sums(params)
+    wanted = dict(_wanted(params), size_bytes=size)
+    wanted.update(sums or {"sha256": file_hash(params["path"], "sha256")})
     # With a checksum the file is read only where the name is new: it may be an old one's.
-    reply = _apply(client, params, wanted, check_mode or bool(params["sha256"]))
-    if params["sha256"] and _is_new(reply) and (check_mode or not reply["needs_content"]):
-        checked_sha256(params["path"], params["sha256"])
-    if params["sha256"] and not check_mode and reply["changed"] and not reply["needs_content"]:
+    reply = _apply(client, params, wanted, check_mode or bool(sums))
+    if sums and _is_new(reply) and (check_mode or not reply["needs_content"]):
+        checked(params["path"], params)
+    if sums and not check_mode and reply["changed"] and not reply["needs_content"]:
         reply = _apply(client, params, wanted, False)
     if reply["needs_content"] and not check_mode:
-        sent = client.upload(
-            "VmImageService/UploadVmImage",
-            dict(wanted, **_format(params)),
-            params["path"],
-            size,
-        )
-        return _brought(params, reply, sent, wanted["sha256"], size)
-    return _compared(params, reply, wanted["sha256"], size, check_mode)
+        sent = _upload(client, dict(wanted, **_format(params)), params["path"], size)
+        return _brought(params, reply, sent, *_told(sent, wanted, size))
+    return _compared(params, reply, *_told(reply, wanted, size), check_mode=check_mode)
 
 
-def checked_sha256(path, expected):
-    """The checksum of a file. :raises ApiError: if another one is expected."""
-    found = file_sha256(path)
-    if expected and found != expected.lower():
-        message = "expected {0}, {1} has {2}".format(expected, path, found)
-        raise ApiError("invalid_argument", message, field="sha256")
-    return found
+def _upload(client, request, path, size):
+    """Send a file, or what the node lacks of it since an earlier run was interrupted."""
+    method = "VmImageService/UploadVmImage"
+    silence = 6.0 * (600 + (size >> 20))  # as long as a node may take to unpack it
+    kept = _kept(client, request) if size > RESUMED_BYTES_MIN else None
+    if kept is not None:
+        request, offset = dict(request, resumable=True), kept["kept_bytes"]
+        if 0 < offset <= size and file_hash(path, "sha256", offset) == kept["kept_sha256"]:
+            rest = dict(request, offset_bytes=offset, offset_sha256=kept["kept_sha256"])
+            try:
+                return client.upload(method, rest, path, size, offset, silence)
+            except ApiError as error:
+                if error.field != "offset_bytes":
+                    raise
+    return client.upload(method, request, path, size, silence=silence)
+
+
+def _kept(client, request):
+    """What the node has of an upload; None where it does not say, as an older one."""
+    try:
+        return client.call("VmImageService/GetVmImageUpload", _identity(request))
+    except ApiError as error:
+        if error.code == "unavailable":
+            raise
+        return None
+
+
+def checked(path, params):
+    """The checksum of a file, as options. :raises ApiError: if `params` expect another one."""
+    field, algorithm = ("checksum", "sha512") if params["checksum"] else ("sha256", "sha256")
+    found = file_hash(path, algorithm)
+    if params[field] and found != params[field]:
+        message = "expected {0}, {1} has {2}".format(params[field], path, found)
+        raise ApiError("invalid_argument", message, field=field)
+    return {field: found}
+
+
+def _sums(params):
+    """What is said of the source's checksum, as the API has it."""
+    return {field: params[field] for field in ("sha256", "checksum") if params[field]}
+
+
+def _told(reply, wanted, size):
+    """The hash and length for a message: of the image that was made of the source, if one was."""
+    image = reply["image"]
+    if image and image.get("source"):
+        return image["sha256"], image["size_bytes"]
+    return wanted.get("sha256", ""), size
 
 
 def _from_node_checked(client, params, check_mode):
     """Under a new name the node reads the source, whatever bytes of that checksum it has."""
-    wanted = dict(_wanted(params), sha256=params["sha256"])
+    wanted = dict(_wanted(params), **_sums(params))
     source = params["node_path"] or params["url"]
     reply = _apply(client, params, wanted, check_mode or bool(source))
     unread = bool(source) and _is_new(reply)
@@ -179,7 +221,7 @@ def _from_node_checked(client, params, check_mode):
         image = done["image"]
         return _brought(params, reply, done, image["sha256"], image["size_bytes"])
     size = reply["image"]["size_bytes"] if reply["image"] else 0
-    return _compared(params, reply, wanted["sha256"], size, check_mode)
+    return _compared(params, reply, *_told(reply, wanted, size), check_mode=check_mode)
 
 
 def _from_node(client, params, check_mode):
@@ -221,18 +263,20 @@ def _from_url(client, params, check_mode):
 def _import(client, params):
     """Have the node read its file or the URL; the last item of the progress."""
     request = dict(_wanted(params), **_format(params))
-    if params["sha256"]:
-        request["sha256"] = params["sha256"]
+    request.update(_sums(params))
     if params["url"]:
         method = "VmImageService/FetchVmImage"
         request["url"] = params["url"]
+        request.update({field: params[option] for option, field in _LOGIN.items() if params[option]})
+        if "headers" in request:
+            request["headers"] = text_map("url_headers", request["headers"])
     elif params["node_path"]:
         method = "VmImageService/ShareVmImage"
         request["path"] = params["node_path"]
     else:
         message = "the cluster does not have this content: give path, controller_path, node_path or url"
         raise ApiError("invalid_argument", message, field="path")
-    with naming({"path": "node_path"}):
+    with naming(dict({field: option for option, field in _LOGIN.items()}, path="node_path")):
         last = client.final(method, request, silence=IMPORT_SILENCE_SECONDS)
     if last is None or last["phase"] != "done":
         message = "the node ended the import without saying that it is done"
@@ -273,13 +317,17 @@ def _label(params):
 def _brought(params, compared, sent, sha256, size):
     text = "{0}, sha256 {1}…{2}".format(megabytes(size), sha256[:4], _same(sent))
     reply = dict(compared, changed=sent["changed"], warnings=sent.get("warnings"))
+    if sent["image"].get("source") and not reply["before"]:  # what was foreseen is of the source
+        reply["after"] = _yaml(sent["image"])
     result = _result(params, reply, sent["image"], text)
     return dict(result, brought=True)
 
 
 def _compared(params, reply, sha256, size, check_mode):
     changed = reply["changed"] or reply["needs_content"]
-    text = "{0}, sha256 {1}…".format(megabytes(size) if size else _label(params), sha256[:4])
+    text = megabytes(size) if size else _label(params)
+    if sha256:
+        text += ", sha256 {0}…".format(sha256[:4])
     if not changed:
         text += " is already there"
     elif check_mode:

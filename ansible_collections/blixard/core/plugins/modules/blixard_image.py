@@ -13,6 +13,8 @@ version_added: "0.1.0"
 description:
   - Shares a disk image with the cluster, from a file that is uploaded or that lies on the node,
     or from a URL that the node fetches.
+  - The disk may be raw, qcow2, vmdk, vdi, vhd or vhdx; compressed by xz, gzip, zstd or bzip2; in a tar, a zip or
+    an OVA. The node unpacks and converts it. An import that was interrupted goes on in the next run.
   - A name and version stand for one content for ever; bytes that the cluster has are not sent again.
 options:
   name:
@@ -55,10 +57,32 @@ options:
       - An sftp URL is C(sftp://USER@HOST[:PORT]/PATH), without a password. The node logs in with the
         key of its setting C(images.sftp_key_file), to hosts of C(images.sftp_known_hosts_file).
         Added in 0.2.0.
-      - Without O(sha256), an image that exists under the name and version is taken for what the
-        URL leads to, and nothing is fetched. An http URL needs O(sha256).
+      - Without O(checksum) or O(sha256), an image that exists under the name and version is taken for what the
+        URL leads to, and nothing is fetched. An http URL needs one of them.
     type: str
     version_added: "0.2.0"
+  url_username:
+    description:
+      - User to log in as at the server of O(url), by HTTP basic authentication.
+      - It, O(url_password) and O(url_headers) go to no other server that this one redirects to, and are kept nowhere.
+    type: str
+    version_added: "0.9.0"
+  url_password:
+    description: Password of O(url_username).
+    type: str
+    version_added: "0.9.0"
+  url_headers:
+    description: Headers for the server of O(url), such as C(Authorization).
+    type: dict
+    version_added: "0.9.0"
+  checksum:
+    description:
+      - SHA-256 or SHA-512 of the file as it is published. Other bytes are refused.
+      - Hexadecimal digits, by themselves or after C(sha256:) or C(sha512:); a line or the text of a list such as
+        C(SHA256SUMS); or the path of such a list, where the call is made. With O(url) also the https address of one.
+      - The checksum is kept with the image, so that a later run downloads and converts nothing.
+    type: str
+    version_added: "0.9.0"
   tenant:
     description:
       - Tenant that the image belongs to. For a new one, the default is the token's own tenant, or V(default).
@@ -67,14 +91,16 @@ options:
     version_added: "0.4.0"
   sha256:
     description:
-      - SHA-256 of the file in hexadecimal. Other bytes are refused.
+      - SHA-256 of the file, in any form of O(checksum). Other bytes are refused.
       - An image that exists under the name and version with this checksum costs one call, and its
         source is not read. Under a new name or version the source is always read and compared, also
         where the cluster has an image with this checksum.
       - Without a source, the image is made from the bytes with this checksum that the node has.
     type: str
   format:
-    description: Format of the file; V(auto) lets the node detect it.
+    description:
+      - Format of the image once it is unpacked; V(auto) lets the node detect it. Disks of other hypervisors become V(qcow2).
+      - With V(raw), a tar or zip archive is itself the disk.
     type: str
     choices: [auto, raw, qcow2]
     default: auto
@@ -149,7 +175,16 @@ EXAMPLES = r"""
     name: debian
     version: "13.1"
     url: https://cloud.debian.org/images/cloud/trixie/latest/debian-13-genericcloud-amd64.qcow2
-    sha256: 4be1c0ffee0000000000000000000000000000000000000000000000000000ff
+    checksum: https://cloud.debian.org/images/cloud/trixie/latest/SHA512SUMS
+
+- name: Have the node fetch a vendor's appliance, and take the disk out of it
+  blixard.core.blixard_image:
+    name: appliance
+    version: "7.2"
+    url: https://downloads.example.com/appliance-7.2.ova
+    url_username: customer
+    url_password: "{{ vendor_password }}"
+    checksum: "{{ lookup('ansible.builtin.file', 'SHA256SUMS') }}"
 
 - name: Have an image on three nodes, and on every node of a zone
   blixard.core.blixard_image:
@@ -183,6 +218,7 @@ image:
     created_at_ms: 1790000000000
     used_by: 1
     placing: {replicas: 0, pins: [], prefetch: []}
+    source: {form: vmdk in tar, sha256: 77e1c0ffee0000000000000000000000000000000000000000000000000000ff, sha512: ""}
 transferred:
   description: Bytes that each node has given to others, when copies were waited for.
   returned: success

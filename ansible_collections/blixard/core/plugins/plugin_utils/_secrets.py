@@ -24,7 +24,9 @@ def _secrets(spec, given):
             yield from _secrets(spec, item)
     elif isinstance(given, dict):
         for name, option in spec.items():
-            if option.get("no_log") and given.get(name):
+            if option.get("no_log") and isinstance(given.get(name), dict):
+                yield from (str(value) for value in given[name].values() if value)
+            elif option.get("no_log") and given.get(name):
                 yield str(given[name])
             elif "options" in option:
                 yield from _secrets(option["options"], given.get(name))

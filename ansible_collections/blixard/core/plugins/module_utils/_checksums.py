@@ -1,0 +1,104 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Checksums as vendors publish them, read as the daemon reads them (blixard.model.checksums)."""
+
+from __future__ import annotations
+
+import os
+import re
+from urllib.parse import unquote
+
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+
+TEXT_BYTES_MAX = 1 << 20
+
+_BY_LENGTH = {32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512"}
+_KIND = r"(?P<kind>md5|sha-?1|sha(?:2?-)?(?:224|256|384|512))"
+_HEX = r"(?P<hex>[0-9a-f]{32,128})"
+_LINES = (
+    r"(?:" + _KIND + r"(?:sum)?[\s:=]+)?\\?" + _HEX + r"(?:\s+\*?(?P<name>\S.*))?",
+    _KIND + r" ?\((?P<name>.*)\) ?= ?" + _HEX,
+)
+
+
+def is_url(text):
+    """Whether a checksum is given as the address of a list."""
+    return re.match(r"(?i)(sha\d+:)?https?://", text or "") is not None
+
+
+def resolved(params):
+    """The options with `sha256` as its digits, and `checksum` as those of a SHA-512 or an address.
+
+    :raises ApiError: where one cannot be read.
+    """
+    option = "checksum" if params["checksum"] else "sha256"
+    text = params[option]
+    if not text:
+        return params
+    if is_url(text):
+        if not params["url"] and params["state"] == "present":
+            raise _invalid(option, "a list at an address goes with url; else give its text")
+        return dict(params, sha256=None, checksum=text)
+    if "\0" not in text and os.path.isfile(text):
+        text = _read(text, option)
+    path = params["controller_path"] or params["path"] or params["node_path"]
+    name = path or unquote(re.split("[?#]", params["url"] or "")[0])
+    digits = parse(text, name.rpartition("/")[2], option)
+    if len(digits) == 64:
+        return dict(params, sha256=digits, checksum=None)
+    return dict(params, sha256=None, checksum=digits)
+
+
+def parse(text, file_name, field):
+    """The SHA-256 or SHA-512 that a text gives for a file: its one, or the one beside its name."""
+    entries = [entry for entry in map(_entry, text.lstrip("\ufeff").splitlines()) if entry]
+    if not entries:
+        raise _invalid(
+            field,
+            "{0!r} is no file, and holds no checksum: 64 hexadecimal digits (SHA-256) or 128 (SHA-512), "
+            "by themselves, after sha256: or sha512:, or in lines as of SHA256SUMS".format(text.strip()[:40]),
+        )
+    names = {entry[0] for entry in entries}
+    if len(names) > 1:
+        entries = [entry for entry in entries if entry[0] == file_name]
+    if not entries:
+        message = "the list has checksums of {0} files, and none is {1!r}: give its line alone"
+        raise _invalid(field, message.format(len(names), file_name))
+    for dummy, said, digits in entries:
+        if len(digits) not in _BY_LENGTH or said not in ("", _BY_LENGTH[len(digits)]):
+            message = "{0} hexadecimal digits are no {1}: SHA-256 has 64, SHA-512 has 128"
+            raise _invalid(field, message.format(len(digits), said or "checksum"))
+    for length in (64, 128):
+        found = {entry[2] for entry in entries if len(entry[2]) == length}
+        if len(found) > 1:
+            raise _invalid(field, "there are {0} checksums for the file: give one".format(len(found)))
+        if found:
+            return found.pop()
+    weak = _BY_LENGTH[len(entries[0][2])].upper()
+    raise _invalid(field, "that is {0}, which is not taken: give the SHA-256 or the SHA-512".format(weak))
+
+
+def _entry(line):
+    for pattern in _LINES:
+        found = re.fullmatch(pattern, line.strip(), re.IGNORECASE | re.ASCII)
+        if found:
+            kind = re.sub(r"2?-", "", (found.group("kind") or "").lower())
+            return (found.group("name") or "").rpartition("/")[2], kind, found.group("hex").lower()
+    return None
+
+
+def _read(path, field):
+    try:
+        with open(path, "rb") as source:
+            data = source.read(TEXT_BYTES_MAX + 1)
+    except OSError as error:
+        raise _invalid(field, "cannot read {0}: {1}".format(path, error.strerror)) from error
+    if len(data) > TEXT_BYTES_MAX:
+        raise _invalid(field, "{0} is too long for a list of checksums".format(path))
+    return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8", "replace")
+
+
+def _invalid(field, message):
+    return ApiError("invalid_argument", message, field=field)

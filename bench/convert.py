@@ -1,0 +1,199 @@
+"""Import of a .qcow2.xz and of an OVA through the daemon, beside xz, tar and qemu-img by hand.
+
+- ours: ShareVmImage with its SHA-256: checked, unpacked, converted, hashed, synced, recorded;
+- theirs: ``xz -dk FILE`` or ``tar -xf FILE``, then ``qemu-img convert -O qcow2`` and ``sync -f``.
+  They check no checksum, and hash nothing.
+
+All take turns on the same files. Room is the most that the files beside the source took at once,
+looked at every 10 ms. Processor time counts all programs that were started.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import random
+import resource
+import shutil
+import statistics
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.report import CannotMeasure, Progress, Report, Target
+from blixard.client.blocking import Client
+from blixard.model.errors import BlixardError
+from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
+
+MIB = 2**20
+TIME_RATIO_MAX = 1.1
+ROOM_RATIO_MAX = 1.05
+FILES = {"xz": "disk.qcow2.xz", "ova": "disk.ova"}
+BY_HAND = {
+    "xz": "xz -dc ../disk.qcow2.xz > disk.qcow2; qemu-img convert -f qcow2 -O qcow2 disk.qcow2 out",
+    "ova": "tar -xf ../disk.ova; qemu-img convert -f vmdk -O qcow2 disk.vmdk out",
+}
+"""``xz -dc`` does what ``-dk`` does, into the directory whose room is measured."""
+
+_MAKE = """umask 022
+qemu-img convert -f raw -O qcow2 disk.raw disk.qcow2
+xz -1 -T0 disk.qcow2
+qemu-img convert -f raw -O vmdk -o subformat=streamOptimized disk.raw disk.vmdk
+echo '<Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1"/>' > disk.ovf
+tar -cf disk.ova -H ustar --remove-files disk.ovf disk.vmdk
+"""
+
+
+class Taken(NamedTuple):
+    """What one import took."""
+
+    seconds: float
+    cpu_seconds: float
+    room_mib: float
+
+
+def run(*, quick: bool, progress: Progress) -> Report:
+    """See the module. Half of the disk is empty, and the rest packs as a system's files do."""
+    runs, mebibytes = (3, 192) if quick else (5, 2048)
+    try:
+        versions = {program: _version(program) for program in ("xz", "tar", "qemu-img")}
+        with scratch_directory() as root:
+            progress("making the files")
+            make_disk(root / "disk.raw", mebibytes)
+            _shell(root, _MAKE)
+            sizes = {
+                f"{case}_file_mib": (root / FILES[case]).stat().st_size / MIB for case in FILES
+            }
+            taken = _rounds(root, runs, progress)
+    except OSError as error:
+        raise CannotMeasure(f"{error.filename}: {error.strerror}") from error
+    except (BlixardError, DaemonFailed, subprocess.CalledProcessError) as error:
+        raise CannotMeasure(str(error)) from error
+    results: dict[str, object] = {"disk_mib": mebibytes, **sizes}
+    targets = []
+    for case, name in FILES.items():
+        ours, theirs = (_median(taken[case, side]) for side in ("ours", "theirs"))
+        for side, median in (("ours", ours), ("theirs", theirs)):
+            results |= {f"{case}_{side}_{what}": value for what, value in median._asdict().items()}
+            results[f"{case}_{side}_seconds_all"] = [one.seconds for one in taken[case, side]]
+        results[f"{case}_cpu_ratio"] = ours.cpu_seconds / theirs.cpu_seconds
+        for what, ratio, limit in (
+            ("seconds", ours.seconds / theirs.seconds, TIME_RATIO_MAX),
+            ("room", ours.room_mib / theirs.room_mib, ROOM_RATIO_MAX),
+        ):
+            words = f"{name}: {what} of ours over {what} by hand"
+            targets.append(Target(what=words, value=ratio, op="<=", target=limit))
+    return Report(
+        name="convert", runs=runs, versions=versions, results=results, targets=tuple(targets)
+    )
+
+
+def make_disk(path: Path, mebibytes: int) -> None:
+    """Write a disk of which every other MiB is a hole; xz leaves about a third of the others."""
+    draw = random.Random(18)
+    words = [draw.randbytes(draw.randint(3, 14)) for _ in range(4000)]
+    with path.open("wb") as file:
+        for number in range(0, mebibytes, 2):
+            file.seek(number * MIB)
+            file.write(b"".join(draw.choices(words, k=MIB // 8))[:MIB])
+        file.truncate(mebibytes * MIB)
+
+
+def _rounds(root: Path, runs: int, progress: Progress) -> dict[tuple[str, str], list[Taken]]:
+    store, by_hand = root / "images", root / "by-hand"
+    settings = {"images.import_dirs": str(root), "p2p.image_cache_dir": str(store)}
+    daemon = DaemonProcess(root, name="bench", settings=settings)
+    sums = {case: _sha256(root / name) for case, name in FILES.items()}
+    taken: dict[tuple[str, str], list[Taken]] = {}
+    try:
+        daemon.start()
+        with Client(daemon.endpoint) as client:
+
+            def share(case: str) -> None:
+                list(client.share_image(str(root / FILES[case]), case, "1", sha256=sums[case]))
+
+            for number in range(runs):
+                for case in FILES:
+                    ours = _taken(partial(share, case), store, partial(_cpu_of, daemon.pid))
+                    image = client.image(case).sha256
+                    _shell(root, f"qemu-img compare -q disk.raw {store}/sha256/{image[:2]}/{image}")
+                    client.delete_image(case, "1")
+                    by_hand.mkdir()
+                    work = partial(_shell, by_hand, f"{BY_HAND[case]}; sync -f out")
+                    theirs = _taken(work, by_hand, _cpu_of_children)
+                    shutil.rmtree(by_hand)
+                    taken.setdefault((case, "ours"), []).append(ours)
+                    taken.setdefault((case, "theirs"), []).append(theirs)
+                    progress(
+                        f"round {number}, {case}: ours {ours.seconds:.2f} s, "
+                        f"theirs {theirs.seconds:.2f} s"
+                    )
+    finally:
+        daemon.close()
+    return taken
+
+
+def _taken(work: Callable[[], None], directory: Path, cpu: Callable[[], float]) -> Taken:
+    ended, peak = threading.Event(), 0
+
+    def watch() -> None:
+        nonlocal peak
+        while not ended.wait(0.01):
+            peak = max(peak, _room(directory))
+
+    os.sync()
+    watcher = threading.Thread(target=watch)
+    watcher.start()
+    try:
+        cpu_before, begun = cpu(), time.perf_counter()
+        work()
+        seconds, cpu_seconds = time.perf_counter() - begun, cpu() - cpu_before
+    finally:
+        ended.set()
+        watcher.join()
+    return Taken(seconds, cpu_seconds, max(peak, _room(directory)) / MIB)
+
+
+def _room(directory: Path) -> int:
+    """What the files below a directory take; one with two names counts once."""
+    blocks = {}
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            with suppress(FileNotFoundError):
+                facts = os.stat(os.path.join(parent, name))
+                blocks[facts.st_ino] = facts.st_blocks
+    return sum(blocks.values()) * 512
+
+
+def _cpu_of(pid: int) -> float:
+    """Of a process and its children that have ended (proc(5): utime to cstime)."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def _cpu_of_children() -> float:
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return used.ru_utime + used.ru_stime
+
+
+def _median(rounds: list[Taken]) -> Taken:
+    return Taken(*map(statistics.median, zip(*rounds, strict=True)))
+
+
+def _sha256(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def _shell(directory: Path, lines: str) -> None:
+    subprocess.run(["sh", "-ec", lines], cwd=directory, check=True)
+
+
+def _version(program: str) -> str:
+    done = subprocess.run([program, "--version"], check=True, capture_output=True, text=True)
+    return done.stdout.splitlines()[0]

@@ -1,0 +1,58 @@
+"""`python -m blixard.images.unpacker JOB`: JOB and the answer on standard output are JSON.
+
+It starts as the daemon's user, who alone may be able to read this code, and becomes the sandbox's
+before it reads a byte of the file.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import encodings.cp437  # for names in zip archives: nothing can be loaded later
+import encodings.utf_8_sig
+import encodings.utf_16  # noqa: F401
+import json
+import os
+import signal
+import sys
+
+from blixard.images.forms import Form
+from blixard.images.unpacker.searching import Search
+from blixard.model.errors import BlixardError
+from blixard.sidecar.confinement import confine
+
+_PR_SET_PDEATHSIG = 1
+
+
+def main() -> None:
+    """Do the job."""
+    job = json.loads(sys.argv[1])
+    if job["identity"] is not None:
+        _become(*job["identity"])
+    confine()
+    search = Search(job["target"], limit=job["limit"], declared_raw=job["declared_raw"])
+    answer: dict[str, object]
+    try:
+        with os.fdopen(job["source"], "rb") as source:
+            source.seek(0)
+            found = search.through(source, Form(job["form"]))
+        answer = {"layers": found.layers, "place": found.place}
+    except BlixardError as error:
+        answer = {"refusal": error.message}
+    except OSError as error:
+        answer = {"errno": error.errno or 0}
+    os.write(1, json.dumps(answer).encode())
+    os._exit(0)
+
+
+def _become(uid: int, gid: int) -> None:
+    parent = os.getppid()
+    os.setgroups([])
+    os.setresgid(gid, gid, gid)
+    os.setresuid(uid, uid, uid)
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)  # the change undid it
+    if os.getppid() != parent:
+        os._exit(1)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,130 @@
+"""The content of an xz, gzip, zstd or bzip2 file, piece by piece, in bounded memory.
+
+The libraries' own readers take a file that was cut short (zstandard), or whose second stream is
+damaged (lzma, bz2), for a shorter one. Here each stream has to come to its end.
+"""
+
+from __future__ import annotations
+
+import bz2
+import lzma
+import struct
+import zlib
+from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
+
+import zstandard
+
+from blixard.images.forms import Form
+from blixard.model.errors import BlixardError, invalid
+
+PIECE_BYTES = 1 << 20
+
+_ZSTD_INPUT_BYTES = 4096  # its output has no limit but this: 32768 times as much
+_ZSTD_WINDOW_BYTES = 1 << 31  # zstd --long=31
+_XZ_FOOTER = struct.Struct("<4xI2x2s")
+_XZ_INDEX_BYTES_MAX = 16 << 20
+
+_Stream = Generator[bytes, None, bytes]
+"""Gives one stream's content, and returns what was read beyond its end."""
+
+
+def decompressed(form: Form, pieces: Iterator[bytes]) -> Iterator[bytes]:
+    """The content of all streams of a file. :raises BlixardError: where it is damaged."""
+    data = next(pieces)
+    try:
+        while data:
+            data = yield from _stream(form, data, pieces)
+            # Zeros may pad a stream, and gzip passes over whatever else follows, as a signature.
+            data = data.lstrip(b"\0")
+            while len(data) < 2 and (more := next(pieces, b"")):
+                data = (data + more).lstrip(b"\0")
+            if form is Form.GZIP and not data.startswith(b"\x1f\x8b"):
+                return
+    except (lzma.LZMAError, zlib.error, zstandard.ZstdError) as error:
+        raise damaged(form) from error
+
+
+def damaged(form: Form) -> BlixardError:
+    """The refusal of a file that cannot be unpacked to its end."""
+    return invalid("source", f"the {form.value} file is damaged or cut short: get it again")
+
+
+def told_size(form: Form, read: Callable[[int, int], bytes], size: int) -> int:
+    """How long a file says that its content is at least; 0 where it does not say.
+
+    :param read: so many of its bytes (the second) at an offset (the first).
+    """
+    with suppress(zstandard.ZstdError, struct.error):
+        if form is Form.ZSTD:
+            return max(0, zstandard.frame_content_size(read(0, 18)))
+        if form is Form.XZ and size > _XZ_FOOTER.size:
+            words, magic = _XZ_FOOTER.unpack(read(size - _XZ_FOOTER.size, _XZ_FOOTER.size))
+            length = 4 * (words + 1)
+            if magic == b"YZ" and length <= min(size - _XZ_FOOTER.size, _XZ_INDEX_BYTES_MAX):
+                # The index of the last stream: a count, then both lengths of each block.
+                numbers = _numbers(read(size - _XZ_FOOTER.size - length + 1, length - 5))
+                return sum(list(numbers)[2::2])
+    return 0
+
+
+def _numbers(data: bytes) -> Iterator[int]:
+    """The integers of the xz format: seven bits a byte, the lowest first."""
+    number = shift = 0
+    for byte in data:
+        number, shift = number | (byte & 0x7F) << shift, min(shift + 7, 63)
+        if byte < 0x80:
+            yield number
+            number = shift = 0
+
+
+def _stream(form: Form, data: bytes, pieces: Iterator[bytes]) -> _Stream:
+    if form is Form.GZIP:
+        return _gzip(data, pieces)
+    if form is Form.ZSTD:
+        return _zstd(data, pieces)
+    return _xz_or_bzip2(form, data, pieces)
+
+
+def _more(form: Form, pieces: Iterator[bytes]) -> bytes:
+    if data := next(pieces, b""):
+        return data
+    raise damaged(form)
+
+
+def _xz_or_bzip2(form: Form, data: bytes, pieces: Iterator[bytes]) -> _Stream:
+    decoder = lzma.LZMADecompressor(lzma.FORMAT_XZ) if form is Form.XZ else bz2.BZ2Decompressor()
+    while True:
+        try:
+            content = decoder.decompress(data, PIECE_BYTES)
+        except OSError as error:  # bz2's word for it
+            raise damaged(form) from error
+        if content:
+            yield content
+        if decoder.eof:
+            return decoder.unused_data
+        data = _more(form, pieces) if decoder.needs_input else b""
+
+
+def _gzip(data: bytes, pieces: Iterator[bytes]) -> _Stream:
+    decoder = zlib.decompressobj(16 + zlib.MAX_WBITS)
+    while True:
+        if content := decoder.decompress(data, PIECE_BYTES):
+            yield content
+        if decoder.eof:
+            return decoder.unused_data
+        data = decoder.unconsumed_tail
+        if not data and len(content) < PIECE_BYTES:
+            data = _more(Form.GZIP, pieces)
+
+
+def _zstd(data: bytes, pieces: Iterator[bytes]) -> _Stream:
+    decoder = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES).decompressobj()
+    while True:
+        for start in range(0, len(data), _ZSTD_INPUT_BYTES):
+            stop = start + _ZSTD_INPUT_BYTES
+            if content := decoder.decompress(data[start:stop]):
+                yield content
+            if decoder.eof:
+                return decoder.unused_data + data[stop:]
+        data = _more(Form.ZSTD, pieces)

@@ -1,0 +1,254 @@
+"""Finds the one disk in a file, through its layers, and writes it out. Blocking.
+
+No name in an archive ever becomes a path: all that is written goes to one open file.
+"""
+
+from __future__ import annotations
+
+import errno
+import io
+import lzma
+import os
+import re
+import tarfile
+import zipfile
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import IO, cast
+
+from blixard.images import forms
+from blixard.images.forms import Form
+from blixard.images.holes import data_runs, write_all
+from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed, told_size
+from blixard.model.errors import BlixardError, invalid
+
+LAYERS_MAX = 4
+FILES_MAX = 200
+"""An archive with more is a tree of files. Some of a root file system's look like disks."""
+
+_NAMES_SHOWN = 5
+_DISK_NAME = re.compile(
+    r"\.(raw|img|dd|bin|iso|qcow2?|qed|vmdk|vdi|vhdx?|hdd)(\.(xz|gz|zst|bz2))?$", re.IGNORECASE
+)
+_BESIDE_A_DISK = re.compile(r"\.(iso|bin)(\.\w+)?$", re.IGNORECASE)  # drivers, firmware
+
+
+@dataclass(frozen=True)
+class Found:
+    """A disk: its name in an archive, and the layers around it, the outermost first.
+
+    `place`: offset and length where it lies in the source as it is, and was not written.
+    """
+
+    name: str
+    layers: tuple[Form, ...]
+    place: tuple[int, int] | None = None
+
+
+class _Content:
+    """Bytes that come in pieces, of which the first can be looked at beforehand."""
+
+    def __init__(self, pieces: Iterator[bytes], limit: int) -> None:
+        self._pieces = pieces
+        self._left = limit
+        self._buffer = bytearray()
+        self._fill(forms.HEADER_BYTES)
+        self.header = bytes(self._buffer[: forms.HEADER_BYTES])
+
+    def read(self, count: int) -> bytes:
+        """So many bytes, fewer only at the end."""
+        self._fill(count)
+        data = bytes(memoryview(self._buffer)[:count])
+        del self._buffer[:count]
+        return data
+
+    def pieces(self) -> Iterator[bytes]:
+        """What is left."""
+        return iter(partial(self.read, PIECE_BYTES), b"")
+
+    def _fill(self, count: int) -> None:
+        while len(self._buffer) < count and (piece := next(self._pieces, b"")):
+            self._left -= len(piece)
+            if self._left < 0:
+                raise _too_long()
+            self._buffer += piece
+
+
+class Search:
+    """One file's search.
+
+    :param target: an empty file, open for writing.
+    :param limit: the most bytes that anything in the file may unpack to.
+    """
+
+    def __init__(self, target: int, *, limit: int, declared_raw: bool) -> None:
+        self._target = target
+        self._limit = limit
+        self._declared_raw = declared_raw
+        self._found: Found | None = None
+        self._names: list[str] = []
+        self._refusal: BlixardError | None = None
+
+    def through(self, source: io.BufferedReader, form: Form) -> Found:
+        """The disk in a file of that form.
+
+        :raises BlixardError: INVALID_ARGUMENT where there is not just one, or it is damaged.
+        :raises OSError: from the files; EFBIG past the limit.
+        """
+        fd = source.fileno()
+        if form is Form.ZIP:
+            self._zip(source)
+        elif form is Form.TAR:
+            self._tar(source, (form,))
+        else:
+            size = os.fstat(fd).st_size
+            self._check(told_size(form, lambda offset, count: os.pread(fd, count, offset), size))
+            self._look(self._content(source), None, ())
+        if self._found is not None:
+            return self._found
+        raise self._refusal or invalid(
+            "source",
+            f"the archive holds no disk, but {_listed(self._names) or 'nothing'}; a raw disk is "
+            "known by its boot sector, or by a name that ends in .raw or .img",
+        )
+
+    def _look(
+        self,
+        content: _Content,
+        name: str | None,
+        layers: tuple[Form, ...],
+        place: tuple[int, int] | None = None,
+    ) -> None:
+        """Go into a file; `name` is None outside archives, where it can only be the disk."""
+        try:
+            form = forms.recognise(content.header)
+        except BlixardError as error:
+            if self._declared_raw and (name is None or _DISK_NAME.search(name)):
+                form = Form.RAW
+            elif name is None:
+                raise
+            elif _DISK_NAME.search(name) and not content.header.startswith(forms.DESCRIPTOR):
+                raise invalid(
+                    "source", f"{_listed([name])} in the archive: {error.message}"
+                ) from None
+            else:  # a note; or a VMDK's descriptor, whose one extent may be here too
+                return
+        if form in forms.COMPRESSED or form is Form.TAR:
+            if len(layers) == LAYERS_MAX:
+                raise invalid("source", f"the file is packed more than {LAYERS_MAX} times over")
+            if form is Form.TAR:
+                self._tar(content, (*layers, form))
+                for _ in content.pieces():  # the checksums of the layers around it come last
+                    pass
+            else:
+                inner = _Content(decompressed(form, content.pieces()), self._limit)
+                self._look(inner, name, (*layers, form))
+        elif form is Form.ZIP:
+            if name is None:
+                raise invalid("source", f"a zip archive in {layers[-1]}: import the zip archive")
+        elif name is None or form is not Form.RAW or _is_raw_disk(name, content.header):
+            in_place = place if form in forms.CONVERTED else None
+            self._take(content, Found(name or "", layers, in_place))
+
+    def _take(self, content: _Content, disk: Found) -> None:
+        if (other := self._found) is not None:
+            lesser, other_lesser = (bool(_BESIDE_A_DISK.search(d.name)) for d in (disk, other))
+            if lesser and not other_lesser:
+                return
+            if lesser == other_lesser and not lesser:
+                raise _several(other, disk)
+            if lesser:
+                self._refusal = _several(other, disk)  # unless a disk is yet to come
+                self._found = None
+                return
+        elif self._refusal is not None and _BESIDE_A_DISK.search(disk.name):
+            return
+        self._found = disk
+        os.ftruncate(self._target, 0)
+        if disk.place is not None:
+            return
+        offset = 0
+        for piece in content.pieces():
+            view = memoryview(piece)
+            for start, stop in data_runs(view):
+                write_all(self._target, view[start:stop], offset + start)
+            offset += len(piece)
+        os.ftruncate(self._target, offset)
+
+    def _tar(self, source: io.BufferedReader | _Content, layers: tuple[Form, ...]) -> None:
+        file, is_file = cast(IO[bytes], source), not isinstance(source, _Content)
+        try:
+            with (
+                tarfile.open(fileobj=file, mode="r:")
+                if is_file
+                else tarfile.open(fileobj=file, mode="r|", bufsize=PIECE_BYTES)
+            ) as archive:
+                for member in archive:
+                    if member.isreg() and self._counts(member.name, member.size):
+                        opened = archive.extractfile(member)
+                        assert opened is not None
+                        lies = is_file and not member.issparse()
+                        place = (member.offset_data, member.size) if lies else None
+                        self._look(self._content(opened), member.name, layers, place)
+        except tarfile.TarError as error:
+            raise damaged(Form.TAR) from error
+
+    def _zip(self, source: io.BufferedReader) -> None:
+        try:
+            with zipfile.ZipFile(source) as archive:
+                for member in archive.infolist():
+                    if member.is_dir() or not self._counts(member.filename, member.file_size):
+                        continue
+                    if member.flag_bits & 1:
+                        raise invalid("source", f"the zip archive is encrypted: {forms.UNPACK}")
+                    with archive.open(member) as opened:
+                        self._look(self._content(opened), member.filename, (Form.ZIP,))
+        except NotImplementedError as error:  # Deflate64, which Windows takes for large files
+            message = f"the zip archive is packed by a method that is not read here: {forms.UNPACK}"
+            raise invalid("source", message) from error
+        except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError) as error:
+            raise damaged(Form.ZIP) from error
+
+    def _counts(self, name: str, size: int) -> bool:
+        """Note a file of an archive; False for the notes that macOS puts beside each."""
+        if name.rpartition("/")[2].startswith("._"):
+            return False
+        self._check(size)
+        self._names.append(name)
+        if len(self._names) > FILES_MAX:
+            raise invalid(
+                "source",
+                f"the archive holds more than {FILES_MAX} files ({_listed(self._names)}): a tree "
+                "of files, as containers have it, is no disk",
+            )
+        return size > 0
+
+    def _content(self, file: IO[bytes]) -> _Content:
+        return _Content(iter(partial(file.read, PIECE_BYTES), b""), self._limit)
+
+    def _check(self, size: int) -> None:
+        if size > self._limit:
+            raise _too_long()
+
+
+def _is_raw_disk(name: str, header: bytes) -> bool:
+    return header[510:512] == b"\x55\xaa" or _DISK_NAME.search(name) is not None
+
+
+def _several(one: Found, other: Found) -> BlixardError:
+    return invalid(
+        "source",
+        f"the archive holds several disks ({_listed([one.name, other.name])}), and an image is "
+        "one: unpack it and import each, or make a VM of an OVA with `blixard vm import`",
+    )
+
+
+def _listed(names: list[str]) -> str:
+    shown = ", ".join(repr(name[-60:]) for name in names[:_NAMES_SHOWN])
+    return shown + (", ..." if len(names) > _NAMES_SHOWN else "")
+
+
+def _too_long() -> OSError:
+    return OSError(errno.EFBIG, os.strerror(errno.EFBIG))

@@ -1,0 +1,108 @@
+"""Checksums as vendors publish them: bare, with a prefix, or as lines of a SHA256SUMS file."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import unquote
+
+from blixard.model.base import Value
+from blixard.model.errors import invalid
+
+TEXT_BYTES_MAX = 1 << 20
+"""The longest list of checksums that is read."""
+
+_BY_LENGTH = {32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512"}
+_KIND = r"(?P<kind>md5|sha-?1|sha(?:2?-)?(?:224|256|384|512))"
+_HEX = r"(?P<hex>[0-9a-f]{32,128})"
+_LINES = (
+    rf"(?:{_KIND}(?:sum)?[\s:=]+)?\\?{_HEX}(?:\s+\*?(?P<name>\S.*))?",  # GNU, and by itself
+    rf"{_KIND} ?\((?P<name>.*)\) ?= ?{_HEX}",  # BSD, Fedora, openssl
+)
+_NAMES_SHOWN = 3
+
+
+class Checksums(Value, frozen=True):
+    """What a file's hashes are to be, in lower-case hexadecimal; '' where nothing is said."""
+
+    sha256: str = ""
+    sha512: str = ""
+
+    def __bool__(self) -> bool:
+        return bool(self.sha256 or self.sha512)
+
+    def __str__(self) -> str:
+        return f"sha256 {self.sha256}" if self.sha256 else f"sha512 {self.sha512}"
+
+
+def is_url(text: str) -> bool:
+    """Whether a checksum is given as the address of a list."""
+    return re.match(r"(?i)(sha\d+:)?https?://", text) is not None
+
+
+def list_url(text: str) -> str:
+    """That address, without the algorithm that Ansible's get_url has before it."""
+    return re.sub(r"(?i)^sha\d+:", "", text)
+
+
+def name_in(url: str) -> str:
+    """What a list calls the file that a URL names."""
+    return unquote(re.split("[?#]", url)[0]).rpartition("/")[2]
+
+
+def decoded(data: bytes) -> str:
+    """The text of a list, whichever system saved it."""
+    wide = data.startswith((b"\xff\xfe", b"\xfe\xff"))
+    return data.decode("utf-16" if wide else "utf-8-sig", "replace")
+
+
+def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
+    """The checksum that a text gives for a file: its one, or the one beside the file's name.
+
+    Lines that hold none are passed over, as the comments and the signature of a list are.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
+    if not text:
+        return Checksums()
+    entries = [found for line in text.lstrip("\ufeff").splitlines() if (found := _entry(line))]
+    if not entries:
+        raise invalid(
+            field,
+            f"{text.strip()[:40]!r} holds no checksum: 64 hexadecimal digits (SHA-256) or 128 "
+            "(SHA-512), by themselves, after sha256: or sha512:, or in lines as of SHA256SUMS",
+        )
+    names = sorted({name for name, _, _ in entries})
+    if len(names) > 1:
+        entries = [entry for entry in entries if entry[0] == file_name]
+    if not entries:
+        listed = ", ".join(repr(name[:80]) for name in names[:_NAMES_SHOWN])
+        about = f"none is {file_name!r}" if file_name else "this one has no name"
+        raise invalid(
+            field,
+            f"the list has checksums of {len(names)} files ({listed}"
+            f"{', ...' if len(names) > _NAMES_SHOWN else ''}), and {about}: give its line alone",
+        )
+    for _, said, digits in entries:
+        if _BY_LENGTH.get(len(digits)) is None or said not in {"", _BY_LENGTH[len(digits)]}:
+            raise invalid(
+                field,
+                f"{len(digits)} hexadecimal digits are no {said or 'checksum'}: SHA-256 has 64, "
+                "SHA-512 has 128",
+            )
+    for kind in ("sha256", "sha512"):
+        found_digits = {digits for _, _, digits in entries if _BY_LENGTH[len(digits)] == kind}
+        if len(found_digits) > 1:
+            raise invalid(field, f"there are {len(found_digits)} checksums for the file: give one")
+        if found_digits:
+            return Checksums(**{kind: found_digits.pop()})
+    weak = _BY_LENGTH[len(entries[0][2])].upper()
+    raise invalid(field, f"that is {weak}, which is not taken: give the SHA-256 or the SHA-512")
+
+
+def _entry(line: str) -> tuple[str, str, str] | None:
+    """A line's file name without directories, the algorithm that it names, and its digits."""
+    for pattern in _LINES if len(line) >= min(_BY_LENGTH) else ():
+        if found := re.fullmatch(pattern, line.strip(), re.IGNORECASE | re.ASCII):
+            kind = re.sub(r"2?-", "", (found["kind"] or "").lower())
+            return (found["name"] or "").rpartition("/")[2], kind, found["hex"].lower()
+    return None

@@ -1,0 +1,147 @@
+"""What a request says of an image's source: its checksums, and how to log in for it. Pure."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Mapping
+
+from blixard.images.remote.urls import WEB, parse_url
+from blixard.model import checksums
+from blixard.model import requests as r
+from blixard.model import validate as v
+from blixard.model.checksums import Checksums
+from blixard.model.errors import BlixardError, invalid
+from blixard.model.rule import Rule
+
+Declaring = (
+    r.UploadVmImageRequest | r.ShareVmImageRequest | r.FetchVmImageRequest | r.ApplyVmImageRequest
+)
+
+HEADERS_MAX = 16
+SECRET_BYTES_MAX = 8192
+
+_HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}")
+_HEADER_VALUE = re.compile(r"[\t -~]*")
+_OWN_HEADERS = frozenset(
+    {"accept-encoding", "connection", "content-length", "expect", "host", "if-range", "range"}
+    | {"te", "transfer-encoding", "upgrade"}
+)
+
+
+def expected(request: Declaring, listed: str | None = None) -> Checksums:
+    """The hashes that the source is to have.
+
+    :param listed: what the address in `checksum` leads to, where that is one and was read.
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
+    name = _file_name(request)
+    first = checksums.parse(request.sha256, name, "sha256")
+    if first.sha512:
+        raise invalid("sha256", "128 digits are a SHA-512: give it as checksum")
+    if listed is None and list_url(request):
+        return first
+    second = checksums.parse(request.checksum if listed is None else listed or " ", name)
+    if first.sha256 and second.sha256 not in {"", first.sha256}:
+        raise invalid("checksum", "it is another SHA-256 than sha256 gives: give one")
+    return Checksums(sha256=first.sha256 or second.sha256, sha512=second.sha512)
+
+
+def list_url(request: Declaring) -> str:
+    """Where the node is to read the source's checksum, or ''."""
+    fetches = isinstance(request, r.FetchVmImageRequest) and checksums.is_url(request.checksum)
+    return checksums.list_url(request.checksum) if fetches else ""
+
+
+def headers(request: r.FetchVmImageRequest) -> dict[str, str]:
+    """What the source's server is told beside the request."""
+    if not request.username and not request.password:
+        return request.headers
+    login = base64.b64encode(f"{request.username}:{request.password}".encode()).decode()
+    return {**request.headers, "Authorization": f"Basic {login}"}
+
+
+def check_import(request: Declaring) -> None:
+    """:raises BlixardError: INVALID_ARGUMENT where the checksums cannot be read."""
+    if checksums.is_url(request.checksum) and not list_url(request):
+        raise invalid("checksum", "only an import from a URL reads a list at an address")
+    expected(request)
+
+
+def check_upload(request: r.UploadVmImageRequest) -> None:
+    """As `check_import`; an offset is that of an upload which can be gone on with."""
+    check_import(request)
+    if request.offset_bytes and not (request.resumable and request.offset_sha256):
+        raise invalid("offset_bytes", "goes together with resumable and offset_sha256")
+    if request.offset_bytes > request.size_bytes:
+        raise invalid("offset_bytes", "it is more than size_bytes, the whole file's length")
+
+
+def check_fetch(request: r.FetchVmImageRequest) -> None:
+    """As `check_import`; what nothing protects on its way needs a checksum."""
+    scheme = parse_url(request.url).scheme
+    if address := list_url(request):
+        if not address.lower().startswith("https:"):
+            raise invalid(
+                "checksum", "over http anybody can change a list: give https, or its line"
+            )
+        try:
+            parse_url(address)
+        except BlixardError as error:
+            raise invalid("checksum", error.message) from None
+    if not expected(request) and not address and scheme == "http":
+        raise invalid(
+            "sha256", "missing: over http only the content's hash tells that nobody changed it"
+        )
+    if scheme not in WEB and (request.username or request.password or request.headers):
+        raise invalid("url", "a user, a password and headers are for http and https")
+    if ":" in request.username:
+        raise invalid("username", "it has a colon: the password is given apart")
+    if (request.username or request.password) and "authorization" in map(
+        str.lower, request.headers
+    ):
+        raise invalid("headers", "Authorization does not go together with a user and a password")
+
+
+def _check_headers(given: Mapping[str, str], field: str) -> None:
+    """No message repeats a value, or what may be one."""
+    if len(given) > HEADERS_MAX:
+        raise invalid(field, f"{len(given)} are too many: at most {HEADERS_MAX}")
+    for name, value in given.items():
+        if not _HEADER_NAME.fullmatch(name):
+            raise invalid(field, "a name is not that of a header, as Authorization is")
+        if name.lower() in _OWN_HEADERS:
+            raise invalid(field, f"{v.shown(name)} is for the node to set")
+        if len(value) > SECRET_BYTES_MAX or not _HEADER_VALUE.fullmatch(value):
+            raise invalid(
+                field, f"{v.shown(name)} is not one line of at most {SECRET_BYTES_MAX} ASCII bytes"
+            )
+
+
+def _at_most(length: int) -> Rule:
+    def check(value: str, field: str) -> None:
+        if len(value) > length:
+            raise invalid(field, f"it has {len(value)} characters: at most {length}")
+
+    return Rule(check, {"maxLength": length})
+
+
+def _file_name(request: Declaring) -> str:
+    if isinstance(request, r.FetchVmImageRequest):
+        return checksums.name_in(request.url)
+    return request.path.rpartition("/")[2] if isinstance(request, r.ShareVmImageRequest) else ""
+
+
+CHECKSUM = Rule(_at_most(checksums.TEXT_BYTES_MAX).check, {"pattern": "^$|[0-9A-Fa-f]{64}|://"})
+"""Its text is read together with the request's other fields: see `check_import`."""
+LOGIN = {
+    "username": _at_most(SECRET_BYTES_MAX),
+    "password": _at_most(SECRET_BYTES_MAX),
+    "headers": Rule(
+        _check_headers,
+        {
+            "maxProperties": HEADERS_MAX,
+            "additionalProperties": {"type": "string", "maxLength": SECRET_BYTES_MAX},
+        },
+    ),
+}

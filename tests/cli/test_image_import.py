@@ -1,0 +1,69 @@
+"""``blixard image import`` and ``delete``: what the command itself reads and sends."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from tests.cli.conftest import Run, Spawn
+from tests.support.memory_cluster import MemoryCluster
+
+NAMED = ("--name", "x", "--version", "1")
+URL = "https://vendor.example/a/x%201.raw?sig=1"
+A, B = "ab" * 32, "cd" * 32
+
+
+async def test_a_list_beside_the_command(run: Run, cluster: MemoryCluster, tmp_path: Path) -> None:
+    sums = tmp_path / "SHA256SUMS"
+    sums.write_text(f"{B}  other.raw\r\n{A.upper()} *x 1.raw\r\n", encoding="utf-16")
+    assert (await run("image", "import", URL, *NAMED, "--checksum", str(sums))).code == 0
+    assert (cluster.calls[-1].request.sha256, cluster.calls[-1].request.checksum) == (A, "")
+    missing = await run("image", "import", URL, *NAMED, "--checksum", f"{sums}.txt")
+    assert "there is no file" in missing.err
+
+
+async def test_a_daemon_that_passes_over_a_sha512_is_found_out(run: Run) -> None:
+    ran = await run("image", "import", URL, *NAMED, "--checksum", A + B)
+    assert ran.code == 1 and "too old to check a SHA-512" in ran.err
+
+
+async def test_a_login(
+    run: Run, cluster: MemoryCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("BLIXARD_SOURCE_PASSWORD", raising=False)
+    assert (
+        "BLIXARD_SOURCE_PASSWORD" in (await run("image", "import", URL, *NAMED, "--user", "me")).err
+    )
+    monkeypatch.setenv("BLIXARD_SOURCE_PASSWORD", "a:b")
+    (tmp_path / "headers").write_text("\ufeffX-Key: k:1\r\n\r\n")
+    headers = ("--header", f"@{tmp_path}/headers", "--header", "Accept:*/*")
+    assert (await run("image", "import", URL, *NAMED, "--user", "me", *headers)).code == 0
+    sent = cluster.calls[-1].request
+    assert (sent.username, sent.password) == ("me", "a:b")
+    assert sent.headers == {"X-Key": "k:1", "Accept": "*/*"}
+
+
+async def test_standard_input(spawn: Spawn, cluster: MemoryCluster) -> None:
+    content = bytes(range(256)) * 5000
+    process = await spawn("image", "import", "-", *NAMED)
+    _, errors = await process.communicate(content)
+    assert (process.returncode, errors) == (0, b"")
+    assert cluster.images["x", "1"].sha256 == hashlib.sha256(content).hexdigest()
+
+
+async def test_one_that_cannot_go_does_not_keep_the_others(
+    run: Run, cluster: MemoryCluster
+) -> None:
+    for version in "23":
+        first = cluster.images["tiny-debian", "1"]
+        cluster.images["tiny-debian", version] = replace(first, version=version, used_by=0)
+    ran = await run("image", "delete", "tiny-debian:2", "none:1", "tiny-debian:3", "--yes")
+    assert (ran.code != 0, ran.out) == (
+        True,
+        "tiny-debian:2 is deleted\ntiny-debian:3 is deleted\n",
+    )
+    assert "none:1" in ran.err
+    assert list(cluster.images) == [("tiny-debian", "1")]

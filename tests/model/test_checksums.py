@@ -1,0 +1,78 @@
+"""Checksums as vendors publish them, read alike by the daemon and by the collection."""
+
+from __future__ import annotations
+
+import hashlib
+
+import pytest
+
+from ansible_collections.blixard.core.plugins.module_utils import _checksums as collection
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from blixard.model import checksums
+from blixard.model.errors import BlixardError
+
+A, B = (hashlib.sha256(data).hexdigest() for data in (b"a", b"b"))
+LONG, MD5 = hashlib.sha512(b"a").hexdigest(), hashlib.md5(b"a").hexdigest()
+NAME = "débian 13.qcow2.xz"
+SIGNED = f"""-----BEGIN PGP SIGNED MESSAGE-----
+Hash: SHA256
+
+# {NAME}: 512 bytes
+SHA256 (other.iso) = {B}
+SHA256 ({NAME}) = {A}
+-----BEGIN PGP SIGNATURE-----
+
+iQIzBAEBCAAdFiEE
+-----END PGP SIGNATURE-----
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "digits"),
+    [
+        (A, A),
+        (f" {A.upper()}\n", A),
+        (f"sha256:{A}", A),
+        (f"SHA-256: {A.upper()}", A),
+        (f"sha512:{LONG}", LONG),
+        (f"{A}  renamed-since.img", A),
+        (f"{A}  -", A),
+        (f"SHA2-256(x.img)= {A}", A),
+        (f"{B} *other.iso\n{A} *{NAME}\n", A),
+        (f"\ufeff{A}  ./images/{NAME}\r\n\r\n{B}  {NAME}.sig\r\n", A),
+        (f"{LONG[::-1]}  debian.json\n{LONG}  {NAME}\n", LONG),
+        (f"MD5 ({NAME}) = {MD5}\nSHA512 ({NAME}) = {LONG}\n", LONG),
+        (SIGNED, A),
+    ],
+)
+def test_what_is_read(text: str, digits: str) -> None:
+    found = checksums.parse(text, NAME)
+    assert (found.sha256, found.sha512) == ((digits, "") if digits == A else ("", digits))
+    assert collection.parse(text, NAME, "checksum") == digits
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        (A[:-1], "63 hexadecimal digits are no checksum"),
+        (f"sha512:{A}", "64 hexadecimal digits are no sha512"),
+        (MD5, "that is MD5"),
+        (f"{A[:40]}  {NAME}", "that is SHA1"),
+        ("<html>Not Found</html>", "holds no checksum"),
+        (f"{A}  one.img\n{B}  two.img", f"none is '{NAME}'"),
+        (f"{A}  a/{NAME}\n{B}  b/{NAME}", "2 checksums for the file"),
+    ],
+)
+def test_what_is_refused(text: str, why: str) -> None:
+    with pytest.raises(BlixardError, match=why):
+        checksums.parse(text, NAME)
+    with pytest.raises(ApiError) as caught:
+        collection.parse(text, NAME, "checksum")
+    assert why in caught.value.message
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_list_as_any_system_saves_it(encoding: str) -> None:
+    data = f"{A}  {NAME}\r\n{B}  other\r\n".encode(encoding)
+    name = checksums.name_in("https://h/d%C3%A9bian%2013.qcow2.xz?sig=a/b")
+    assert checksums.parse(checksums.decoded(data), name).sha256 == A
