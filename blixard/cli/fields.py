@@ -13,7 +13,7 @@ from blixard.model.placement import PlacementSpec
 from blixard.model.sizes import format_mib
 from blixard.model.validate import vm_spec
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
-from blixard.model.vm_fields import BY_NAME, Change
+from blixard.model.vm_fields import BY_NAME, Change, FieldType
 
 _EXAMPLE_MIB = {"memory_mib": "--memory 2GiB", "disk_mib": "--disk 20GiB"}
 _WHEN = {Change.REBOOT: "Changes take effect at the next start."}
@@ -25,7 +25,7 @@ def field_help(name: str) -> str:
     parts = [field.help]
     if field.default_text:
         parts.append(f"A new VM's default: {field.default_text}.")
-    elif field.default not in {None, ""}:
+    elif field.default not in {None, ""} and field.type is not FieldType.BOOLEAN:
         size = field.unit == "MiB" and isinstance(field.default, int)
         shown = format_mib(int(field.default or 0)) if size else field.default
         parts.append(f"A new VM's default: {shown}.")

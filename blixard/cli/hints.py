@@ -145,6 +145,7 @@ _LISTINGS = {
     "volume": "blixard volume list; --volume NAME,size=SIZE makes a new one",
     "domain": "blixard vm adopt --list",
     "cdrom": "blixard image list",
+    "drivers": "blixard image list",
     "node": "blixard cluster status",
     "on": "blixard cluster status",
     "on_node": "blixard cluster status",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
+from blixard.cli import hardware
 from blixard.cli.clock_views import offset
 from blixard.cli.tables import owned, pairs, table
 from blixard.model.cluster import Member, MemberState, Node, Token
@@ -64,6 +65,7 @@ def vm_details(vm: Vm) -> str:
             ("hostname", spec.hostname),
             ("firmware", spec.firmware.value if spec.firmware is not Firmware.BIOS else ""),
             ("graphics", spec.graphics.value if spec.graphics is not Graphics.NONE else ""),
+            *hardware.details(spec),
             ("autostart", _autostart(spec)),
             *((name.replace("_", " "), said) for name, said in _placement(spec.placement)),
             ("labels", mapping(spec.labels)),

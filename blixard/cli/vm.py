@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
-from blixard.cli import fields, first_boot, vm_guest, vm_power
+from blixard.cli import fields, first_boot, hardware, vm_guest, vm_power
 from blixard.cli.completion import node_names, vm_names
 from blixard.cli.console import Follow, Tail, write_log
 from blixard.cli.network import Nics
@@ -53,6 +53,14 @@ async def create(
     network_config: fields.NetworkConfig = None,
     firmware: fields.BootFirmware = None,
     graphics: fields.Screen = None,
+    os: hardware.Os = None,
+    disk_bus: hardware.Bus = None,
+    nic_model: hardware.Model = None,
+    clock: hardware.Clock = None,
+    tpm: hardware.Tpm = None,
+    secure_boot: hardware.SecureBoot = None,
+    hyperv: hardware.Hyperv = None,
+    drivers: hardware.Drivers = None,
     max_vcpus: fields.MaxVcpus = None,
     max_memory: fields.MaxMemory = None,
     volume: fields.Volumes = None,
@@ -86,7 +94,7 @@ async def create(
 ) -> None:
     """Create a VM, and start it unless told otherwise."""
     session.vm, session.image = name, image
-    spec, _ = fields.given_spec(
+    spec, mask = fields.given_spec(
         name=name,
         image=image,
         vcpus=vcpus,
@@ -100,6 +108,14 @@ async def create(
         nics=_nics(nic),
         firmware=firmware,
         graphics=graphics,
+        os=os,
+        disk_bus=disk_bus,
+        nic_model=nic_model,
+        clock=clock,
+        tpm=tpm,
+        secure_boot=secure_boot,
+        hyperv=hyperv,
+        drivers=drivers,
         max_vcpus=max_vcpus,
         max_memory_mib=max_memory,
         disks=disks(volume) if volume else None,
@@ -111,13 +127,16 @@ async def create(
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
-        await foresee(session, spec, state=state, tenant=tenant, on_node=node)
+        await foresee(session, spec, state=state, tenant=tenant, on_node=node, mask=mask)
         return
     power, goal = (
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
     )
     with telling(session, f"creating {name}", name):
-        vm = await session.client.create_vm(spec, power=power, tenant=tenant, on_node=node)
+        given = hardware.against_preset(spec, mask)
+        vm = await session.client.create_vm(
+            spec, power=power, tenant=tenant, on_node=node, given=given
+        )
         vm = await settled(session, vm, goal, wait, patience)
     session.result(vm, vm_line(vm))
 
@@ -162,6 +181,14 @@ async def update(
     no_nics: Annotated[bool, typer.Option("--no-nics", help="Remove all interfaces.")] = False,
     firmware: fields.BootFirmware = None,
     graphics: fields.Screen = None,
+    os: hardware.Os = None,
+    disk_bus: hardware.Bus = None,
+    nic_model: hardware.Model = None,
+    clock: hardware.Clock = None,
+    tpm: hardware.Tpm = None,
+    secure_boot: hardware.SecureBoot = None,
+    hyperv: hardware.Hyperv = None,
+    drivers: hardware.Drivers = None,
     max_vcpus: fields.MaxVcpus = None,
     max_memory: fields.MaxMemory = None,
     volume: fields.Volumes = None,
@@ -222,6 +249,14 @@ async def update(
         nics=_nics(nic, no_nics),
         firmware=firmware,
         graphics=graphics,
+        os=os,
+        disk_bus=disk_bus,
+        nic_model=nic_model,
+        clock=clock,
+        tpm=tpm,
+        secure_boot=secure_boot,
+        hyperv=hyperv,
+        drivers=drivers,
         max_vcpus=max_vcpus,
         max_memory_mib=max_memory,
         disks=disks(volume) if volume or no_volumes else None,

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli import fields
+from blixard.cli import fields, hardware
 from blixard.cli.completion import vm_names
 from blixard.cli.options import command
 from blixard.cli.progress import waiting
@@ -55,6 +55,7 @@ async def clone(
     hostname: fields.Hostname = None,
     user_data: fields.UserData = None,
     network_config: fields.NetworkConfig = None,
+    tpm: hardware.Tpm = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the clone.")] = False,
     wait: Wait = True,
     patience: CopyPatience = None,
@@ -75,6 +76,7 @@ async def clone(
         hostname=hostname,
         user_data=user_data,
         network_config=network_config,
+        tpm=tpm,
     )
     power, goal = (
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)

@@ -10,11 +10,17 @@ from blixard.model.vm import DesiredState, VmSpec
 
 
 async def foresee(
-    session: Session, spec: VmSpec, *, state: DesiredState, tenant: str, on_node: str
+    session: Session,
+    spec: VmSpec,
+    *,
+    state: DesiredState,
+    tenant: str,
+    on_node: str,
+    mask: tuple[str, ...],
 ) -> None:
     """Show which node a VM would get. :raises BlixardError: why it cannot be created."""
     reply = await session.client.apply_vm(
-        spec, state=state, dry_run=True, tenant=tenant, on_node=on_node
+        spec, state=state, update_mask=mask, dry_run=True, tenant=tenant, on_node=on_node
     )
     if reply.vm is not None:
         raise BlixardError(Code.ALREADY_EXISTS, f"VM {spec.name} exists already", field="spec.name")

@@ -78,6 +78,8 @@ MOVING_LEVEL = 9
 PLACEMENT_LEVEL = 10
 """The command level from which nodes have a capacity that counts, VMs say where they may go and
 have a home, and nodes are cordoned and drained."""
+HARDWARE_LEVEL = 11
+"""The command level from which VMs say what hardware they have: blixard.model.hardware."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -116,7 +118,7 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     volumes and the images that nobody else needs: see :mod:`blixard.state.handover`. `platform` is
     the number of the one that its guest gets from its next start on, 0 for none. `home` is the node
     that it returns to from now on, '' for none. `again`: it was on before its host's boot, so that
-    no limit keeps it off.
+    no limit keeps it off. `drivers_sha256` is the content of its `drivers`.
     """
 
     uuid: str
@@ -135,6 +137,11 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     tenant: str | UnsetType = UNSET
     home: str | UnsetType = UNSET
     again: bool | UnsetType = UNSET
+    drivers_sha256: str | UnsetType = UNSET
+
+    def drivers_after(self, vm: VmRecord) -> str | UnsetType:
+        """The content of the VM's second drive from then on; a disc that stays is the same."""
+        return vm.drivers_sha256 if self.spec.drivers == vm.spec.drivers else self.drivers_sha256
 
 
 class DeleteVm(Value, frozen=True, tag="delete_vm"):

@@ -7,6 +7,7 @@ not know; and a request that is repeated at a leader of the other version must s
 from __future__ import annotations
 
 _EMPTY_ENDS = (
+    b',"given":[]}',
     b',"from_index":0}',
     b',"home":""}',
     b',"platform":null}',
@@ -24,6 +25,8 @@ _EMPTY_ENDS = (
 )
 """How requests end whose newer fields, which are the last ones, are empty; the newest first."""
 _EMPTY_IN_SPEC = (
+    b',"os":"other","disk_bus":"virtio","nic_model":"virtio","clock":"utc","tpm":false,'
+    b'"secure_boot":false,"hyperv":false,"drivers":""}',
     b',"placement":{"apart":[],"together":[],"prefer_apart":[],"prefer_together":[],'
     b'"node_labels":{}}}',
     b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',

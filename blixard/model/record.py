@@ -66,7 +66,8 @@ class VmRecord(Value, frozen=True):
 
     `cdrom_sha256` is the content in the CD-ROM drive. `detaching` names volumes that were taken
     out of the spec and that the guest may still hold; nobody else gets them until its node says
-    that it does not. Both are UNSET where there is nothing to say.
+    that it does not. Both are UNSET where there is nothing to say, as is `drivers_sha256`, the
+    content in the second drive.
 
     The user-data is in `sealed_user_data`, and `spec.user_data` is empty. Only logs of 0.1.0
     have it in the spec; its node seals it at the next start. Left out where there is none
@@ -114,6 +115,7 @@ class VmRecord(Value, frozen=True):
     epoch: int | UnsetType = UNSET
     moving: str | UnsetType = UNSET
     home: str | UnsetType = UNSET
+    drivers_sha256: str | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -172,14 +174,18 @@ class VmRecord(Value, frozen=True):
     @property
     def images(self) -> tuple[tuple[str, str], ...]:
         """The images that it needs, each as ``NAME:VERSION`` and SHA-256: the one that it was made
-        from, the disc in its CD-ROM drive, and those in the drives that its snapshots hold.
+        from, the discs in its CD-ROM drives, and those in the drives that its snapshots hold.
         """
         found = [(self.image, self.image_sha256)]
         if not isinstance(self.cdrom_sha256, UnsetType):
             found.append((self.spec.cdrom, self.cdrom_sha256))
+        if not isinstance(self.drivers_sha256, UnsetType):
+            found.append((self.spec.drivers, self.drivers_sha256))
         for one in self.kept_snapshots:
             if not isinstance(one.disc, UnsetType) and not isinstance(one.disc_sha256, UnsetType):
                 found.append((one.disc, one.disc_sha256))
+            if one.drivers and one.drivers_sha256:
+                found.append((one.drivers, one.drivers_sha256))
         return tuple(found)
 
     @property

@@ -389,7 +389,7 @@ def _of_spec(row: Field) -> Rule:
         return VM_NAME
     if row.name == "image":
         return Rule(image_reference, or_empty(IMAGE_REFERENCE.keywords))
-    if row.name == "cdrom":
+    if row.name in {"cdrom", "drivers"}:
         return optional(IMAGE_REFERENCE)
     if row.name == "hostname":
         return optional(_written(hostname, _DNS_NAME.pattern))
@@ -404,7 +404,7 @@ def _of_spec(row: Field) -> Rule:
     if row.type is FieldType.INTEGER:
         limits = {"minimum": row.minimum, "maximum": row.maximum}
         return Rule(partial(_integer, row), or_empty(limits, 0) if row.minimum else limits)
-    if row.type is FieldType.CHOICE:
+    if row.type in {FieldType.CHOICE, FieldType.BOOLEAN}:
         return NO_RULE  # both wires decode nothing else
     if row.name in {"user_data", "network_config"}:
         return Rule(

@@ -7,6 +7,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 
 
@@ -171,6 +172,14 @@ class VmSpec(Value, frozen=True):
     autostart_order: int = 0
     autostart_delay_seconds: int = 0
     placement: PlacementSpec = PlacementSpec()
+    os: GuestOs = GuestOs.OTHER
+    disk_bus: DiskBus = DiskBus.VIRTIO
+    nic_model: NicModel = NicModel.VIRTIO
+    clock: GuestClock = GuestClock.UTC
+    tpm: bool = False
+    secure_boot: bool = False
+    hyperv: bool = False
+    drivers: str = ""
 
     @property
     def most_vcpus(self) -> int:

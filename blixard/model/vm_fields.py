@@ -11,6 +11,7 @@ from itertools import compress
 from operator import attrgetter, ne
 
 from blixard.model.base import Value
+from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
 
@@ -28,6 +29,7 @@ class FieldType(StrEnum):
 
     STRING = "string"
     INTEGER = "integer"
+    BOOLEAN = "true or false"
     STRING_MAP = "map of string to string"
     NIC_LIST = "list of interfaces"
     CHOICE = "one of several words"
@@ -287,6 +289,86 @@ FIELDS: tuple[Field, ...] = (
         maximum=16,
         changes_from_level=10,
     ),
+    Field(
+        name="os",
+        type=FieldType.CHOICE,
+        help="What the guest runs. A new Windows VM gets 2 CPUs, 4 GiB, UEFI, a screen, SATA, "
+        "e1000e, local time and Hyper-V features, windows-11 a TPM and secure boot too, except "
+        "where something else is given. A later change sets nothing.",
+        example="windows-11",
+        change=Change.LIVE,
+        default=GuestOs.OTHER,
+        changes_from_level=11,
+    ),
+    Field(
+        name="disk_bus",
+        type=FieldType.CHOICE,
+        help="How the root disk and the volumes are connected: virtio, scsi (virtio-scsi), or sata, "
+        "which needs no driver and takes volumes only while the VM is off.",
+        example="sata",
+        change=Change.REBOOT,
+        default=DiskBus.VIRTIO,
+        changes_from_level=11,
+    ),
+    Field(
+        name="nic_model",
+        type=FieldType.CHOICE,
+        help="What the network cards are: virtio, e1000, e1000e, vmxnet3 or rtl8139.",
+        example="e1000e",
+        change=Change.REBOOT,
+        default=NicModel.VIRTIO,
+        changes_from_level=11,
+    ),
+    Field(
+        name="clock",
+        type=FieldType.CHOICE,
+        help="What the hardware clock shows: utc, or local, the time of its node's zone.",
+        example="local",
+        change=Change.REBOOT,
+        default=GuestClock.UTC,
+        changes_from_level=11,
+    ),
+    Field(
+        name="tpm",
+        type=FieldType.BOOLEAN,
+        help="A TPM 2.0, whose keys stay with the VM. It cannot be taken away again, and a VM that "
+        "has one takes no snapshots.",
+        example="true",
+        change=Change.REBOOT,
+        default=False,
+        changes_from_level=11,
+    ),
+    Field(
+        name="secure_boot",
+        type=FieldType.BOOLEAN,
+        help="UEFI starts only loaders that Microsoft or Debian has signed. With and without it the "
+        "firmware has separate variables, boot entries among them.",
+        example="true",
+        change=Change.REBOOT,
+        default=False,
+        changes_from_level=11,
+    ),
+    Field(
+        name="hyperv",
+        type=FieldType.BOOLEAN,
+        help="Hyper-V features, with which Windows runs faster and keeps its time.",
+        example="true",
+        change=Change.REBOOT,
+        default=False,
+        changes_from_level=11,
+    ),
+    Field(
+        name="drivers",
+        type=FieldType.STRING,
+        help="Image in a second CD-ROM drive, as for cdrom: drivers for an installer. The guest "
+        "never boots from it, and gets the drive at its next start. Empty: no disc.",
+        example="virtio-win:0.1.271",
+        change=Change.LIVE,
+        default="",
+        maximum=160,
+        redefines=True,
+        changes_from_level=11,
+    ),
 )
 
 BY_NAME: dict[str, Field] = {field.name: field for field in FIELDS}
@@ -312,6 +394,8 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
         return Change.LIVE
     if field.name == "disks" and _access_changes(old, new):
         return Change.REBOOT
+    if field.name == "drivers" and not old.drivers:
+        return Change.REBOOT  # there is no drive for it yet
     return field.change
 
 

@@ -21,6 +21,7 @@ def domain(
     *,
     disks: tuple[Disk, ...] = (),
     cdrom: Cdrom | None = None,
+    drivers: Cdrom | None = None,
     platform: GuestPlatform | None = None,
 ) -> Domain:
     """The domain of a VM that has these `files`, on the stored image `image`.
@@ -47,7 +48,8 @@ def domain(
             network_config=spec.network_config or _every_card(spec),
         ),
         nics=tuple(
-            Nic(mac=nic.mac, network=nic.network, address=nic.address or "") for nic in spec.nics
+            Nic(mac=nic.mac, network=nic.network, address=nic.address or "", model=spec.nic_model)
+            for nic in spec.nics
         ),
         console_log=str(files.console_log),
         directory=str(files.directory),
@@ -59,6 +61,12 @@ def domain(
         disks=disks,
         cdrom=cdrom,
         platform=platform,
+        disk_bus=spec.disk_bus,
+        clock=spec.clock,
+        tpm=spec.tpm,
+        secure_boot=spec.secure_boot,
+        hyperv=spec.hyperv,
+        drivers=drivers,
     )
 
 

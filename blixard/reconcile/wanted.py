@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from msgspec import UNSET
+from msgspec import UnsetType
 
 from blixard.model.record import VmRecord
 from blixard.model.transfer import Priority
@@ -34,13 +34,15 @@ async def wanted(
         image = await stack.enter_async_context(
             hold(record.image_sha256, priority=priority, told=heard)
         )
-        cdrom = None
-        if record.cdrom_sha256 is not UNSET:
-            heard = told(record.spec.cdrom)
-            disc = await stack.enter_async_context(
-                hold(record.cdrom_sha256, priority=priority, told=heard)
-            )
-            cdrom = Cdrom(path=str(disc))
+
+        async def disc(name: str, sha256: str | UnsetType) -> Cdrom | None:
+            if isinstance(sha256, UnsetType):
+                return None
+            held = hold(sha256, priority=priority, told=told(name))
+            return Cdrom(path=str(await stack.enter_async_context(held)))
+
+        cdrom = await disc(record.spec.cdrom, record.cdrom_sha256)
+        drivers = await disc(record.spec.drivers, record.drivers_sha256)
         user_data = ports.user_data(record)
         yield domain(
             record,
@@ -49,5 +51,6 @@ async def wanted(
             user_data,
             disks=disks,
             cdrom=cdrom,
+            drivers=drivers,
             platform=guest_platform(record, ports.state(), ports.node),
         )

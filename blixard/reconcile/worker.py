@@ -190,6 +190,9 @@ class Worker:
             if record.cdrom_sha256 is not UNSET and step is Step.DEFINE:
                 told = Waiting(record, record.spec.cdrom, self._report)
                 await self._ports.images.restore(record.cdrom_sha256, told)
+            if record.drivers_sha256 is not UNSET and step is Step.DEFINE:
+                told = Waiting(record, record.spec.drivers, self._report)
+                await self._ports.images.restore(record.drivers_sha256, told)
         if step in _IN_A_PLACE:
             async with self._ports.places:
                 await self._carry_out(step, record, seen)

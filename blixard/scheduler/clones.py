@@ -12,7 +12,7 @@ from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS
-from blixard.scheduler import new_vm, nics
+from blixard.scheduler import hardware, new_vm, nics
 from blixard.scheduler.vms import Declared, Plan, Wish
 from blixard.state.clones import why_not_copied
 from blixard.state.cluster import ClusterState
@@ -30,6 +30,7 @@ def create(state: ClusterState, wish: Wish) -> Plan:
         raise BlixardError(Code.NOT_FOUND, message, field="clone_of")
     if reason := why_not_copied(source) or why_unknown(state, source.node):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
+    hardware.check_clone(source, wish.given)
     inherits = "user_data" not in wish.given
     filled = dataclasses.replace(
         wish,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model import command as c
@@ -25,6 +25,7 @@ class Media:
     spec: VmSpec
     fresh: tuple[VolumeRecord, ...]
     cdrom_sha256: str
+    drivers_sha256: str | UnsetType = UNSET
 
 
 @dataclass(frozen=True)
@@ -65,8 +66,9 @@ def media(
             _check_free(volume, None if holder is record else holder, node, f"{field}.volume")
         disks.append(_sized(disk, volume, f"{field}.size_mib"))
     spec = replace(spec, disks=tuple(disks))
-    spec, sha256 = _disc(state, spec, record, node, tenant)
-    return Media(spec=spec, fresh=tuple(fresh), cdrom_sha256=sha256)
+    spec, cdrom = _disc(state, spec, record, node, tenant, "cdrom")
+    spec, drivers = _disc(state, spec, record, node, tenant, "drivers")
+    return Media(spec, tuple(fresh), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
 
 
 def _new(name: str, size_mib: int, node: str) -> VolumeRecord:
@@ -74,15 +76,21 @@ def _new(name: str, size_mib: int, node: str) -> VolumeRecord:
     return VolumeRecord(name=name, uuid="", node=node, size_mib=size_mib)
 
 
-def same_disc(record: VmRecord, reference: str) -> bool:
-    """Whether a reference is another way to say what is in the VM's drive."""
-    if record.cdrom_sha256 is UNSET or not reference:
-        return not reference and not record.spec.cdrom
-    name, version, sha256 = validate.image_reference(reference, "spec.cdrom")
-    have, _, have_version = record.spec.cdrom.partition(":")
+def same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
+    """Whether a reference is another way to say what is in a drive, by its field of the spec."""
+    disc, content = _in_drive(record, drive)
+    if not content or not reference:
+        return not reference and not disc
+    name, version, sha256 = validate.image_reference(reference, f"spec.{drive}")
+    have, _, have_version = disc.partition(":")
     if sha256:
-        return sha256 == record.cdrom_sha256
+        return sha256 == content
     return name == have and version in {"", have_version}
+
+
+def _in_drive(record: VmRecord, drive: str) -> tuple[str, str]:
+    """The disc by name and version, and its content; both empty without one."""
+    return getattr(record.spec, drive), getattr(record, f"{drive}_sha256") or ""
 
 
 def plan_volume(
@@ -165,22 +173,24 @@ def _sized(disk: DiskSpec, volume: VolumeRecord, field: str) -> DiskSpec:
 
 
 def _disc(
-    state: ClusterState, spec: VmSpec, record: VmRecord | None, node: str, tenant: str
+    state: ClusterState, spec: VmSpec, record: VmRecord | None, node: str, tenant: str, drive: str
 ) -> tuple[VmSpec, str]:
-    """The spec with its disc by name and version, and the disc's content."""
-    if not spec.cdrom:
+    """The spec with the disc of a drive by name and version, and the disc's content."""
+    reference, field = getattr(spec, drive), f"spec.{drive}"
+    if not reference:
         return spec, ""
-    if record is not None and record.cdrom_sha256 is not UNSET and same_disc(record, spec.cdrom):
-        return replace(spec, cdrom=record.spec.cdrom), record.cdrom_sha256
-    image = find_image(state, spec.cdrom, "spec.cdrom", tenant)
+    if record is not None and same_disc(record, reference, drive):
+        disc, content = _in_drive(record, drive)
+        return replace(spec, **{drive: disc}), content
+    image = find_image(state, reference, field, tenant)
     if image.format is not ImageFormat.RAW:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"image {image.key} is {image.format.value}: a CD-ROM is a raw image, an ISO file",
-            field="spec.cdrom",
+            field=field,
         )
-    check_at_hand(state, image, node, "spec.cdrom")
-    return replace(spec, cdrom=image.key), image.sha256
+    check_at_hand(state, image, node, field)
+    return replace(spec, **{drive: image.key}), image.sha256
 
 
 def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:

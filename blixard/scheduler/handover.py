@@ -36,6 +36,7 @@ def handed_over(state: ClusterState, record: VmRecord, new: Media, tenant: str) 
     left = tuple(sorted(held - {disk.volume for disk in new.spec.disks}))
     disc = new.cdrom_sha256 or UNSET
     vm = replace(record, spec=new.spec, cdrom_sha256=disc, detaching=left or UNSET)
+    vm = replace(vm, drivers_sha256=new.drivers_sha256)
     if reason := handover.why_not(state, vm):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")
     things = [f"volume {disk.volume}" for disk in new.spec.disks]

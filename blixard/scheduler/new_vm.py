@@ -13,7 +13,7 @@ from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
-from blixard.scheduler import addresses, nics, placement, platform, spec_checks
+from blixard.scheduler import addresses, hardware, nics, placement, platform, spec_checks
 from blixard.scheduler.disks import check_at_hand, find_image, media
 from blixard.scheduler.vms import Declared, Plan, Wish
 from blixard.state.cluster import ClusterState
@@ -36,6 +36,7 @@ def outlined(state: ClusterState, wish: Wish) -> VmRecord:
     spec = _complete(state, wish, image)
     spec_checks.check_known_to_all(state, spec)
     spec_checks.check_limits(spec, wish.given)
+    hardware.check(spec)
     power = Power.STOPPED
     if wish.state in {DesiredState.STARTED, DesiredState.RESTARTED}:
         power = Power.RUNNING
@@ -71,6 +72,7 @@ def create(state: ClusterState, wish: Wish, outline: VmRecord, node_name: str) -
         spec=spec,
         node=node_name,
         cdrom_sha256=tied.cdrom_sha256 or UNSET,
+        drivers_sha256=tied.drivers_sha256,
         platform=number,
         home=_home(state, wish),
         tenant=UNSET,  # who proposes it says whose it is
@@ -96,7 +98,7 @@ def _complete(state: ClusterState, wish: Wish, image: ImageRecord) -> VmSpec:
         for field in FIELDS
         if field.name not in wish.given and field.default is not None
     }
-    spec = replace(wish.spec, **filled)
+    spec = hardware.preset(replace(wish.spec, **filled), wish.given)
     disks = spec.disks if "disks" in wish.given else ()
     wanted = spec.nics or (() if "nics" in wish.given else (NicSpec(),))
     return replace(

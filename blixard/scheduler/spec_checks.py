@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from blixard.model import command as c
+from blixard.model import hardware
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import NodeRecord
 from blixard.model.vm import VmSpec
@@ -15,6 +16,7 @@ _SINCE = {
     "autostart_order": c.AUTOSTART_LEVEL,
     "autostart_delay_seconds": c.AUTOSTART_LEVEL,
     "placement": c.PLACEMENT_LEVEL,
+    **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
 }
 """Fields that members from before a feature level cannot read."""
 

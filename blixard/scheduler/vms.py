@@ -20,7 +20,7 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import DesiredState, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, Change, change_of, differing
 from blixard.model.volume import MIB
-from blixard.scheduler import addresses, nics, placement, platform, spec_checks
+from blixard.scheduler import addresses, hardware, nics, placement, platform, spec_checks
 from blixard.scheduler.disks import check_unmoved, media, same_disc
 from blixard.scheduler.handover import Handover, handed_over
 from blixard.state.cluster import ClusterState
@@ -189,6 +189,7 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
     if changed:
         spec_checks.check_known_to_all(state, spec)
         spec_checks.check_limits(spec, wish.given)
+        hardware.check(spec)
     spec_checks.check_fits(state.nodes[record.node], spec)
     nics.check(state, state.nodes[record.node], record, spec.nics)
     order = _order(record, wish)
@@ -197,6 +198,7 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
     seen = seen_power(record)
     before = Declared(record.spec, seen, record.user_data_fingerprint)
     on = record.report.boot_revision != 0
+    hardware.check_change(record, spec, runs_on=on and order not in {_STOP, _RESTART})
     other_platform = platform.wished(state, record, wish.platform)
     home = _home(state, record, wish)
     as_it_was = other_platform is home is msgspec.UNSET
@@ -230,6 +232,7 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
         disk_bytes=spec.disk_mib * MIB if spec.disk_mib != record.spec.disk_mib else 0,
         volumes=tied.fresh,
         cdrom_sha256=tied.cdrom_sha256,
+        drivers_sha256=tied.drivers_sha256,
         user_data=None if other_data else msgspec.UNSET,
         platform=other_platform,
         tenant=new_owner or msgspec.UNSET,
@@ -295,8 +298,8 @@ def _means_the_same(record: VmRecord, name: str, value: object) -> bool:
         return wanted == have and version in {"", have_version}
     if name in {"disk_mib", "hostname"}:
         return not value
-    if name == "cdrom":
-        return same_disc(record, str(value))
+    if name in {"cdrom", "drivers"}:
+        return same_disc(record, str(value), name)
     return False
 
 

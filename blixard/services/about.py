@@ -168,9 +168,11 @@ def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     there = record or source
     asked = getattr(call.request, "tenant", "")
     tenant = asked or (home(call.principal) if there is None else there.owner)
-    has = {record.image, record.spec.cdrom} if isinstance(record, VmRecord) else set()
+    has: set[str] = set()
+    if isinstance(record, VmRecord):
+        has = {record.image, record.spec.cdrom, record.spec.drivers}
     found = []
-    for reference in filter(None, (spec.image, spec.cdrom)):
+    for reference in filter(None, (spec.image, spec.cdrom, spec.drivers)):
         with suppress(BlixardError):  # whoever decides says what is wrong with it
             image = find_image(state, reference, "spec", tenant)
             if image.key not in has:
@@ -191,7 +193,7 @@ def named(call: Call, state: ClusterState) -> dict[str, Record]:
         spec = getattr(call.request, "spec", None)
         if isinstance(spec, VmSpec):
             found |= {f"disk {one.volume}": state.volumes.get(one.volume) for one in spec.disks}
-            for field in ("image", "cdrom"):
+            for field in ("image", "cdrom", "drivers"):
                 with suppress(BlixardError):  # it has none of that name
                     found[field] = find_image(state, getattr(spec, field), "spec", "")
     return {part: record for part, record in found.items() if record is not None}

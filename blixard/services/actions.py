@@ -101,7 +101,7 @@ def _new_vm(state: ClusterState, vm: VmRecord, way: str) -> Iterator[Action]:
         yield Action(NEW_VM, of(vm), implied=True)
     if vm.power is Power.RUNNING:
         yield Action("VmService/StartVm", of(vm), implied=True)
-    for key in filter(None, (vm.image, vm.spec.cdrom)):
+    for key in filter(None, (vm.image, vm.spec.cdrom, vm.spec.drivers)):
         yield Action(SEE_IMAGE, of_image(state, key, vm.owner), implied=True)
     yield from _disks(state, VmSpec(), vm.spec, of(vm), way)
 
@@ -112,8 +112,9 @@ def _change_vm(state: ClusterState, body: c.ChangeVm, called: str) -> Iterator[A
     other = body.user_data is not UNSET or body.platform is not UNSET
     if other or differing(record.spec, body.spec):
         yield Action(update, vm)
-    if body.spec.cdrom not in {"", record.spec.cdrom}:
-        yield Action(SEE_IMAGE, of_image(state, body.spec.cdrom, record.owner), implied=True)
+    for disc in (body.spec.cdrom, body.spec.drivers):
+        if disc not in {"", record.spec.cdrom, record.spec.drivers}:
+            yield Action(SEE_IMAGE, of_image(state, disc, record.owner), implied=True)
     yield from _disks(state, record.spec, body.spec, vm, update)
     if body.home is not UNSET:
         yield Action(update, vm)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from blixard.model import command as c
+from blixard.model import hardware
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import VmSpec
 from blixard.services.call import Call
@@ -39,6 +40,7 @@ _SPEC = {
     "autostart_order": c.AUTOSTART_LEVEL,
     "autostart_delay_seconds": c.AUTOSTART_LEVEL,
     "placement": c.PLACEMENT_LEVEL,
+    **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
 }
 _EMPTY = VmSpec()
 

@@ -157,7 +157,12 @@ _FIRST_OF_STREAM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}  # the 
 _POLICY_TEXT = {"text": governing.POLICY_TEXT}
 
 REQUESTS: Mapping[type, Mapping[str, Rule]] = {
-    r.CreateVmRequest: {**_OWNER, "spec": _SPEC["spec"], "power": _NEW_POWER},
+    r.CreateVmRequest: {
+        **_OWNER,
+        "spec": _SPEC["spec"],
+        "power": _NEW_POWER,
+        "given": _SPEC["update_mask"],
+    },
     r.UpdateVmRequest: {**_SPEC, **_NEW_OWNER},
     r.ApplyVmRequest: {
         **_OWNER,

@@ -51,7 +51,7 @@ class VmService:
         started = request.power is Power.RUNNING
         wish = Wish(
             spec=request.spec,
-            given=given_fields(request.spec, ()) | {"image"},
+            given=given_fields(request.spec, ()) | {"image", *request.given},
             state=DesiredState.STARTED if started else DesiredState.STOPPED,
             asked=ctx.call.asked or ctx.core.node,
             on_node="" if request.on_node == ANY_NODE else request.on_node,

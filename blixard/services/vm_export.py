@@ -129,7 +129,9 @@ def _head(record: VmRecord, now_ms: int, disk_name: str, disk_sha256: str) -> by
     # Addresses are of this cluster. The rest is as an older version reads it, where it says nothing
     # newer.
     nics = tuple(replace(nic, address=msgspec.UNSET) for nic in record.spec.nics)
-    spec = stored_spec(replace(record.spec, image="", user_data="", cdrom="", nics=nics))
+    spec = stored_spec(
+        replace(record.spec, image="", user_data="", cdrom="", drivers="", nics=nics)
+    )
     manifest = archive.Manifest(
         kind=archive.KIND, version=archive.VERSION, spec=spec, created_at_ms=now_ms
     )

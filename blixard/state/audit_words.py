@@ -65,6 +65,7 @@ def changed(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple
 def _moved(before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str) -> tuple[str, ...]:
     """The new tenant, and what went there with the VM."""
     vm = replace(old, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
+    vm = replace(vm, drivers_sha256=body.drivers_after(old))
     volumes = (f"volume={disk.volume}" for disk in vm.spec.disks)
     images = (f"image={image.key}" for image in images_with(before, vm))
     return (f"tenant={tenant}", *volumes, *images)

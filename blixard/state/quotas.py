@@ -179,6 +179,7 @@ def _handed_over(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int
     if body.tenant == vm.owner:
         return _NOTHING
     changed = replace(vm, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
+    changed = replace(changed, drivers_sha256=body.drivers_after(vm))
     size = _takes(changed, level)
     sizes = {one.name: one.size_mib for one in body.volumes}
     for disk in body.spec.disks:

@@ -39,6 +39,12 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     check_not_copied(state, vm)
     if reason := why_saved(vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
+    if vm.spec.tpm:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} has a TPM, whose keys a snapshot would not hold: export the VM instead",
+            field="name",
+        )
     if vm.detaching is not UNSET:
         raise Refused(
             Code.FAILED_PRECONDITION,
@@ -61,6 +67,8 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     )
     if command.level >= c.IMAGE_NAMES_LEVEL and vm.cdrom_sha256 is not UNSET:
         new = replace(new, disc=vm.spec.cdrom, disc_sha256=vm.cdrom_sha256)
+    if vm.drivers_sha256 is not UNSET:
+        new = replace(new, drivers=vm.spec.drivers, drivers_sha256=vm.drivers_sha256)
     return _put(state, replace(vm, snapshots=(*others, new), revision=vm.revision + 1))
 
 

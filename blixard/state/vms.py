@@ -107,8 +107,10 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
         revision=vm.revision + 1,
         disk_bytes=body.disk_bytes or vm.disk_bytes,
         cdrom_sha256=_disc(vm, body),
+        drivers_sha256=body.drivers_after(vm),
     )
-    if body.spec.cdrom != vm.spec.cdrom and command.level >= c.IMAGE_NAMES_LEVEL:
+    other_disc = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
+    if other_disc and command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_named(state, vm, changed)
     if body.user_data is not UNSET:
         changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))

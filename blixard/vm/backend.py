@@ -13,6 +13,7 @@ from typing import Protocol
 
 import msgspec
 
+from blixard.model.hardware import DiskBus, GuestClock, NicModel
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
 from blixard.model.platform import GuestCpu
@@ -63,6 +64,7 @@ class Nic(msgspec.Struct, frozen=True, kw_only=True):
     mac: str
     network: str = USER_NETWORK
     address: str = ""
+    model: NicModel = NicModel.VIRTIO
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
@@ -139,6 +141,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param disks: in the order in which the guest gets them.
     :param cdrom: the disc in the CD-ROM drive, which every domain has; None: no disc.
     :param platform: None for the host's CPU and its newest machine type.
+    :param drivers: the disc in a second drive, which only a domain with such a disc has.
     """
 
     uuid: str
@@ -158,6 +161,12 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     disks: tuple[Disk, ...] = ()
     cdrom: Cdrom | None = None
     platform: GuestPlatform | None = None
+    disk_bus: DiskBus = DiskBus.VIRTIO
+    clock: GuestClock = GuestClock.UTC
+    tpm: bool = False
+    secure_boot: bool = False
+    hyperv: bool = False
+    drivers: Cdrom | None = None
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):

@@ -71,7 +71,7 @@ def check_directory(directory: str) -> PurePosixPath:
 
 def nvram_path(domain: Domain) -> str:
     """Where the variables of a domain's UEFI firmware lie: with its other files."""
-    return str(VmFiles(Path(domain.directory)).nvram)
+    return str(VmFiles(Path(domain.directory)).variables(secure_boot=domain.secure_boot))
 
 
 def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) -> None:
@@ -160,6 +160,8 @@ def _check_disks(domain: Domain, directory: PurePosixPath) -> None:
             raise invalid("disks", f"each must have its own {field}")
     if domain.cdrom is not None:
         _check_outside("cdrom.path", domain.cdrom.path, directory)
+    if domain.drivers is not None:
+        _check_outside("drivers.path", domain.drivers.path, directory)
 
 
 def _check_outside(field: str, path: str, directory: PurePosixPath) -> None:

@@ -9,6 +9,8 @@
           seed.iso             what cloud-init reads
           console.log          its serial log; and ``console.log.0`` ..., see services.console_log
           nvram.fd             the variables of its UEFI firmware
+          nvram-secure.fd      the same with secure boot, which begin with the keys that it trusts
+          tpm.state            the state that its TPM came with, until the hypervisor has it
       volumes/
         <uuid>.qcow2           a volume, which outlives the VMs that had it
 
@@ -28,6 +30,11 @@ class VmFiles:
         self.seed = directory / "seed.iso"
         self.console_log = directory / "console.log"
         self.nvram = directory / "nvram.fd"
+        self.tpm_state = directory / "tpm.state"
+
+    def variables(self, *, secure_boot: bool) -> Path:
+        """Those of its UEFI firmware. Variables without keys would let any loader boot."""
+        return self.directory / "nvram-secure.fd" if secure_boot else self.nvram
 
 
 class Layout:

@@ -25,6 +25,7 @@ class Berth(msgspec.Struct, frozen=True, kw_only=True):
     :param directory: its own; the files in it have the names that they had.
     :param base_path: the image that its root disk is built on.
     :param cdrom_path: the disc in its CD-ROM drive; '' for none.
+    :param drivers_path: the same for its second drive.
     :param volumes: the file of each volume, by the volume's name.
     :param cards: what each of its network cards is on there, by the card's MAC: the kind of source,
         as in libvirt's XML, and the source's name.
@@ -43,6 +44,7 @@ class Berth(msgspec.Struct, frozen=True, kw_only=True):
     cards: Mapping[str, tuple[str, str]] = {}
     direct_io: bool = True
     live: bool = True
+    drivers_path: str = ""
 
 
 class Sockets(msgspec.Struct, frozen=True, kw_only=True):

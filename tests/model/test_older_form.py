@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model import governing_requests as g
+from blixard.model import hardware
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.older_form import older_form
@@ -15,7 +16,7 @@ from blixard.model.vm import Power, VmSpec
 from blixard.schema.methods import METHODS
 
 SINCE = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
-SINCE |= {"new_tenant", "delegated", "platform", "home"}
+SINCE |= {"new_tenant", "delegated", "platform", "home", "given"}
 IMPORTS = {"tenant", "checksum"}
 OLDER = {
     r.ShareVmImageRequest: IMPORTS,
@@ -43,11 +44,11 @@ def test_a_spec_that_says_nothing_newer_has_its_older_form() -> None:
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))
-    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == newer
+    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == {*newer, *hardware.FIELDS}
     assert sent["spec"]["description"] == spec.description
     request = replace(request, spec=replace(spec, autostart_order=1))
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))
-    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == {"placement"}
+    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == {"placement", *hardware.FIELDS}
     spec = replace(spec, placement=PlacementSpec(apart=("web",)))
     sent = msgspec.json.decode(older_form(msgspec.json.encode(replace(request, spec=spec))))
     assert newer < set(sent["spec"])

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from blixard.model import validate
+from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, Change, Field, FieldType
@@ -21,6 +22,8 @@ TYPES = {
     Firmware: FieldType.CHOICE,
     Graphics: FieldType.CHOICE,
     Autostart: FieldType.CHOICE,
+    **dict.fromkeys((GuestOs, DiskBus, NicModel, GuestClock), FieldType.CHOICE),
+    bool: FieldType.BOOLEAN,
     tuple[DiskSpec, ...]: FieldType.DISK_LIST,
     PlacementSpec: FieldType.PLACEMENT,
 }

@@ -100,6 +100,7 @@ class PrivateHost(LibvirtHost):
         self.namespaces = namespaces
         self.uri = namespaces.uri
         self.saves = namespaces.root / "lib/qemu/save"
+        self.tpm_states = namespaces.root / "lib/swtpm"
         root = namespaces.root / name
         root.mkdir()
         super().__init__(root)
@@ -107,6 +108,7 @@ class PrivateHost(LibvirtHost):
     def make_backend(self) -> Backend:
         backend = super().make_backend()
         backend.saves = self.saves  # type: ignore[attr-defined]
+        backend.tpm_states = self.tpm_states  # type: ignore[attr-defined]
         return backend
 
     async def answers(self) -> bool:

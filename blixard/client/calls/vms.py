@@ -14,14 +14,22 @@ class VmCalls(Calls):
     """A group of AsyncClient's calls."""
 
     async def create_vm(
-        self, spec: VmSpec, *, power: Power | None = None, tenant: str = "", on_node: str = ""
+        self,
+        spec: VmSpec,
+        *,
+        power: Power | None = None,
+        tenant: str = "",
+        on_node: str = "",
+        given: Sequence[str] = (),
     ) -> Vm:
         """Create a VM; `power` None leaves it to the daemon whether it starts.
 
         `on_node` is where it has to be, and returns to when it was moved away: its image is fetched
-        there.
+        there. `given` names fields that count although they are empty, whatever `spec.os` says.
         """
-        request = r.CreateVmRequest(spec=spec, power=power, tenant=tenant, on_node=on_node)
+        request = r.CreateVmRequest(
+            spec=spec, power=power, tenant=tenant, on_node=on_node, given=tuple(given)
+        )
         return vm_of(await self._ask(request, r.VmReply))
 
     async def update_vm(

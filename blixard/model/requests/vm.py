@@ -10,13 +10,15 @@ from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 
 class CreateVmRequest(Value, frozen=True):
     """`on_node` is where the VM has to be, whether its image is there or not, and its home: it
-    returns there when it was moved away. Empty: anywhere.
+    returns there when it was moved away. Empty: anywhere. `given` names fields of `spec` that
+    count although they are empty, so that its `os` does not set them.
     """
 
     spec: VmSpec = VmSpec()
     power: Power | None = None
     tenant: str = ""
     on_node: str = ""
+    given: tuple[str, ...] = ()
 
 
 class UpdateVmRequest(Value, frozen=True):

@@ -258,6 +258,7 @@ def settled(kept: Kept, here: Domain) -> Kept:
         console_log=here.console_log,
         disks=tuple(replace(disk, path=moved[disk.path]) for disk in old.disks),
         cdrom=here.cdrom,
+        drivers=here.drivers,
     )
     booted = None if kept.record.booted is None else domain
     line, _, written = kept.overlay.partition(b"\n")

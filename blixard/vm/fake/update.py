@@ -16,6 +16,7 @@ def changed_live(booted: Domain, wanted: Domain) -> Domain:
         nics=wanted.nics,
         disks=wanted.disks,
         cdrom=wanted.cdrom,
+        drivers=wanted.drivers,
     )
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
-from blixard.vm import migration_sockets
+from blixard.vm import boot_state, migration_sockets
 from blixard.vm.adopting import Left, nothing_left
 from blixard.vm.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.vm.backend import (
@@ -39,7 +39,7 @@ from blixard.vm.display import DisplayStream
 from blixard.vm.events import RESYNC, EventQueue
 from blixard.vm.files import supports_direct_io
 from blixard.vm.flatten import flatten
-from blixard.vm.libvirt import domains, foreign, host_cpu, lookup, names, observing
+from blixard.vm.libvirt import domains, foreign, host_cpu, lookup, names, observing, tpm_state
 from blixard.vm.libvirt.address_watch import AddressWatch, Leases
 from blixard.vm.libvirt.agent_watch import AgentWatch
 from blixard.vm.libvirt.agents import LibvirtAgents
@@ -260,7 +260,9 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
 
     async def discard_foreign(self, name: str, left: Left) -> None:
         remove = partial(foreign.discard, name=name, owner=self._owner, left=left)
-        await remove_storage(await self._guests.call(f"remove domain {name}", remove))
+        directory = await self._guests.call(f"remove domain {name}", remove)
+        await asyncio.to_thread(tpm_state.remove, Path(directory).name, self.tpm_states)
+        await remove_storage(directory)
 
     async def foreign(self, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
         look = partial(foreign.foreign, owner=self._owner, left=left)
@@ -358,6 +360,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
         )
         domain = replace(domain, name=name)
         async with prepared_storage(domain, ensure_overlay):
+            await asyncio.to_thread(tpm_state.prepare, domain, self.tpm_states)
             cache = await _cache(domain)
             xml = domain_xml(domain, self._accelerator, cache, self._owner, self._networks)
             define = partial(
@@ -385,7 +388,10 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
     async def _copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=source, owner=self._owner)
         path = Path(await self._connection.call(f"look at the disk of domain {source}", find))
-        return await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed)
+        whole = await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed)
+        if whole:
+            await asyncio.to_thread(boot_state.copy_variables, path.parent, domain)
+        return whole
 
     async def _export_disk(self, uuid: str, fd: int, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=uuid, owner=self._owner)
@@ -409,6 +415,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
             ),
         )
         await remove_storage(directory)
+        await asyncio.to_thread(tpm_state.remove, uuid, self.tpm_states)
         self._ours.discard(uuid)
         self._addresses.forget(uuid)
 

@@ -15,6 +15,8 @@ import msgspec
 
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.backend import Domain
+from blixard.vm.layout import VmFiles
+from blixard.vm.libvirt import tpm_state
 from blixard.vm.libvirt.disks_xml import volume_name, volumes
 from blixard.vm.libvirt.domain_xml import parsed, root_disk_path
 from blixard.vm.libvirt.domains import UNDEFINE_ALONE
@@ -66,6 +68,12 @@ def pack(
     if memory.exists():
         files[MEMORY] = memory
     return Baggage(definition=xml, snapshots=described, current=current), files
+
+
+def tpm_files(uuid: str, states: Path) -> dict[str, Path]:
+    """The state of a domain's TPM, as the file of its own that the target takes it from."""
+    state = tpm_state.file_of(uuid, states)
+    return {_OWN + VmFiles(Path()).tpm_state.name: state} if state.exists() else {}
 
 
 def only_read(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:

@@ -12,6 +12,7 @@ from xml.etree.ElementTree import Element, fromstring, tostring
 import libvirt
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import DiskBus
 from blixard.vm.backend import Cdrom, Disk, Domain
 from blixard.vm.libvirt import disks_xml
 from blixard.vm.libvirt.domain_xml import Cache
@@ -37,6 +38,8 @@ def update_disks(running: Any, domain: Domain, cache: Cache) -> None:
         if disk.path not in there:
             _attach(running, disk, cache)
     held += _change_disc(running, domain.cdrom)
+    if disks_xml.has_drive(root, disks_xml.DRIVERS):  # else it comes with the next start
+        held += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
     if held:
         raise BlixardError(
             Code.UNAVAILABLE,
@@ -97,7 +100,13 @@ def _detach(running: Any, leaving: dict[str, Element]) -> list[str]:
 def _attach(running: Any, disk: Disk, cache: Cache) -> None:
     usable_size(Path(disk.path))
     root = _live(running)
-    element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value)
+    bus = disks_xml.bus_of(root)
+    if bus is DiskBus.SATA:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the running guest has SATA disks: restart it to attach volume {disk.name}",
+        )
+    element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
     disks_xml.copy_queues(root, element)
     try:
         running.attachDeviceFlags(_text(element), _LIVE)
@@ -110,18 +119,18 @@ def _attach(running: Any, disk: Disk, cache: Cache) -> None:
         ) from error
 
 
-def _change_disc(running: Any, cdrom: Cdrom | None) -> list[str]:
+def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM) -> list[str]:
     """Eject and insert; what the guest holds on to, in words."""
     root = _live(running)
-    if disks_xml.disc(root) == ("" if cdrom is None else cdrom.path):
+    if disks_xml.disc(root, drive) == ("" if cdrom is None else cdrom.path):
         return []
-    if not disks_xml.has_drive(root):
+    if not disks_xml.has_drive(root, drive):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             "the running guest has no CD-ROM drive: restart it to get one",
         )
     try:
-        running.updateDeviceFlags(_text(disks_xml.cdrom_element(cdrom)), _LIVE)
+        running.updateDeviceFlags(_text(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
     except libvirt.libvirtError as error:
         # A guest locks the tray while the disc is mounted, which QEMU says in words alone.
         if "tray" not in str(error):

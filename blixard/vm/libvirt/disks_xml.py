@@ -9,21 +9,23 @@ from collections.abc import Iterator
 from string import ascii_lowercase
 from xml.etree.ElementTree import Element, SubElement
 
+from blixard.model.hardware import DiskBus
 from blixard.model.validate import disk_serial
-from blixard.vm.backend import Cdrom, Disk
+from blixard.vm.backend import Cdrom, Disk, Domain
+from blixard.vm.libvirt.hardware_xml import connect
 
-CDROM = "sda"
+CDROM, DRIVERS = "sda", "sdb"
 _ALIAS = "ua-volume-"  # libvirt keeps names that begin with "ua-" as they are given
 _TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
 
 
-def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str) -> None:
+def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBus) -> None:
     """The volumes, from the first target after the root disk's and the seed's."""
     for target, disk in zip(_TARGETS, disks, strict=False):
-        devices.append(disk_element(disk, target, cache))
+        devices.append(disk_element(disk, target, cache, bus))
 
 
-def disk_element(disk: Disk, target: str, cache: str) -> Element:
+def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIRTIO) -> Element:
     """One volume. Its alias marks it as ours and says which it is."""
     element = Element("disk", type="file", device="disk")
     SubElement(
@@ -37,7 +39,7 @@ def disk_element(disk: Disk, target: str, cache: str) -> Element:
     )
     SubElement(element, "source", file=disk.path)
     SubElement(element, "backingStore")
-    SubElement(element, "target", dev=target, bus="virtio")
+    connect(element, target, bus)
     if disk.read_only:
         SubElement(element, "readonly")
     SubElement(element, "serial").text = disk_serial(disk.name)
@@ -53,21 +55,26 @@ def copy_queues(root: Element, disk: Element) -> None:
         driver.set("queues", queues.get("queues", ""))
 
 
-def add_cdrom(devices: Element, cdrom: Cdrom | None) -> None:
-    """The drive, with or without a disc; the guest boots from it after its root disk."""
-    devices.append(cdrom_element(cdrom))
+def add_drives(devices: Element, domain: Domain) -> None:
+    """The drive, with or without a disc, that the guest boots from after its root disk; and one for
+    drivers, where there are any.
+    """
+    devices.append(cdrom_element(domain.cdrom))
+    if domain.drivers is not None:
+        devices.append(cdrom_element(domain.drivers, DRIVERS))
 
 
-def cdrom_element(cdrom: Cdrom | None) -> Element:
-    """The drive. The image is shared with others and never handed to one."""
+def cdrom_element(cdrom: Cdrom | None, drive: str = CDROM) -> Element:
+    """A drive. The image is shared with others and never handed to one."""
     element = Element("disk", type="file", device="cdrom")
     SubElement(element, "driver", name="qemu", type="raw")
     if cdrom is not None:
         source = SubElement(element, "source", file=cdrom.path)
         SubElement(source, "seclabel", model="dac", relabel="no")
-    SubElement(element, "target", dev=CDROM, bus="sata")
+    SubElement(element, "target", dev=drive, bus="sata")
     SubElement(element, "readonly")
-    SubElement(element, "boot", order="2")
+    if drive == CDROM:
+        SubElement(element, "boot", order="2")
     return element
 
 
@@ -104,15 +111,22 @@ def free_target(root: Element) -> str:
     return next(name for name in _TARGETS if name not in taken)
 
 
-def disc(root: Element) -> str:
+def disc(root: Element, drive: str = CDROM) -> str:
     """The path of the image in the CD-ROM drive; empty without a disc, or a drive."""
     for disk in root.iterfind("devices/disk"):
-        if target(disk) == CDROM:
+        if target(disk) == drive:
             source = disk.find("source")
             return "" if source is None else source.get("file", "")
     return ""
 
 
-def has_drive(root: Element) -> bool:
+def has_drive(root: Element, drive: str = CDROM) -> bool:
     """Whether the domain has our CD-ROM drive; guests of earlier versions have none."""
-    return any(target(disk) == CDROM for disk in root.iterfind("devices/disk"))
+    return any(target(disk) == drive for disk in root.iterfind("devices/disk"))
+
+
+def bus_of(root: Element) -> DiskBus:
+    """What a domain's disks are connected by, as its root disk is."""
+    found = root.find("devices/disk/target[@dev='vda']")
+    named = "" if found is None else found.get("bus", "")
+    return next((bus for bus in DiskBus if bus.value == named), DiskBus.VIRTIO)

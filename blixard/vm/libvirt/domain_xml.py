@@ -24,10 +24,11 @@ from xml.etree.ElementTree import (
 import msgspec
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import DiskBus, GuestClock
 from blixard.vm.backend import Accelerator, Domain, Overlay, Seed
 from blixard.vm.check import check_domain, check_owner
-from blixard.vm.libvirt import cpu_xml, machine_xml
-from blixard.vm.libvirt.disks_xml import add_cdrom, add_disks
+from blixard.vm.libvirt import cpu_xml, hardware_xml, machine_xml
+from blixard.vm.libvirt.disks_xml import add_disks, add_drives
 from blixard.vm.libvirt.mark import (
     NAMESPACE,
     REVERT_NAMESPACE,
@@ -107,16 +108,18 @@ def domain_xml(
     machine_xml.add_vcpus(root, domain)
     _add_board(root, domain, accelerator)
     devices = SubElement(root, "devices")
-    _add_overlay(devices, domain.overlay, cache)
+    _add_overlay(devices, domain.overlay, cache, domain.disk_bus)
     if domain.seed is not None:
-        _add_seed(devices, domain.seed)
-    add_disks(devices, domain.disks, cache.value)
-    add_cdrom(devices, domain.cdrom)
+        _add_seed(devices, domain.seed, domain.disk_bus)
+    add_disks(devices, domain.disks, cache.value, domain.disk_bus)
+    add_drives(devices, domain)
+    hardware_xml.add_controllers(devices, domain)
     machine_xml.add_disk_queues(devices, domain)
     for nic in domain.nics:
-        devices.append(interface(card(nic, networks)))
+        devices.append(interface(card(nic, networks), nic.model))
     _add_console(devices, domain.console_log)
     _add_helpers(devices, domain)
+    hardware_xml.add_tpm(devices, domain)
     mark.attrib |= shape(root)
     add_hotplug_ports(devices)
     indent(root)
@@ -216,6 +219,7 @@ def root_disk_path(root: Element) -> str:
 
 
 _DOMAIN_TYPE = {Accelerator.KVM: "kvm", Accelerator.TCG: "qemu"}
+_OFFSET = {GuestClock.UTC: "utc", GuestClock.LOCAL: "localtime"}
 
 
 def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
@@ -225,11 +229,16 @@ def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
     features = SubElement(root, "features")
     SubElement(features, "acpi")
     SubElement(features, "apic")
-    root.append(cpu_xml.cpu(domain, accelerator))
-    clock = SubElement(root, "clock", offset="utc")
+    hardware_xml.add_features(features, domain, accelerator)
+    cpu = cpu_xml.cpu(domain, accelerator)
+    hardware_xml.add_topology(cpu, domain)
+    root.append(cpu)
+    clock = SubElement(root, "clock", offset=_OFFSET[domain.clock])
     SubElement(clock, "timer", name="rtc", tickpolicy="catchup")
     SubElement(clock, "timer", name="pit", tickpolicy="delay")
     SubElement(clock, "timer", name="hpet", present="no")
+    if domain.hyperv:
+        SubElement(clock, "timer", name="hypervclock", present="yes")
     _text(root, "on_poweroff", "destroy")
     _text(root, "on_reboot", "restart")
     # Not restart: a crash must be seen, and only the node decides what starts.
@@ -240,7 +249,7 @@ def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
     SubElement(power, "suspend-to-disk", enabled="no")
 
 
-def _add_overlay(devices: Element, overlay: Overlay, cache: Cache) -> None:
+def _add_overlay(devices: Element, overlay: Overlay, cache: Cache, bus: DiskBus) -> None:
     disk = SubElement(devices, "disk", type="file", device="disk")
     SubElement(
         disk,
@@ -258,15 +267,17 @@ def _add_overlay(devices: Element, overlay: Overlay, cache: Cache) -> None:
     # The base is shared by many domains and never handed to one.
     SubElement(base, "seclabel", model="dac", relabel="no")
     SubElement(backing, "backingStore")
-    SubElement(disk, "target", dev=ROOT_DISK, bus="virtio")
+    hardware_xml.connect(disk, ROOT_DISK, bus)
     SubElement(disk, "boot", order="1")
 
 
-def _add_seed(devices: Element, seed: Seed) -> None:
-    disk = SubElement(devices, "disk", type="file", device="disk")
+def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
+    # virtio has no CD-ROM drives, and SATA no disks that are only read.
+    kind = "disk" if bus is DiskBus.VIRTIO else "cdrom"
+    disk = SubElement(devices, "disk", type="file", device=kind)
     SubElement(disk, "driver", name="qemu", type="raw")
     SubElement(disk, "source", file=seed.path)
-    SubElement(disk, "target", dev="vdb", bus="virtio")
+    hardware_xml.connect(disk, "vdb", bus)
     SubElement(disk, "readonly")
 
 

@@ -56,13 +56,17 @@ def pin_added_vcpus(domain: Element) -> bool:
 def add_firmware(system: Element, domain: Domain) -> None:
     """UEFI as libvirt finds it on the host. Its variables lie with the domain's other files.
 
-    Without secure boot: an image whose loader nobody has signed must boot.
+    Secure boot is ruled out unless it is asked for: an image whose loader nobody has signed must
+    boot, and libvirt would prefer firmware with keys.
     """
     if domain.firmware is Firmware.BIOS:
         return
     system.set("firmware", "efi")
     wanted = SubElement(system, "firmware")
-    SubElement(wanted, "feature", enabled="no", name="secure-boot")
+    SubElement(wanted, "feature", enabled="yes" if domain.secure_boot else "no", name="secure-boot")
+    if domain.secure_boot:
+        SubElement(wanted, "feature", enabled="yes", name="enrolled-keys")
+        SubElement(system, "loader", secure="yes")
     SubElement(system, "nvram").text = nvram_path(domain)
 
 

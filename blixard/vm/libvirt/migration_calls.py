@@ -15,7 +15,7 @@ from blixard.vm import migration_sockets
 from blixard.vm.backend import Domain
 from blixard.vm.check import check_domain, check_uuid
 from blixard.vm.files import make_directory, supports_direct_io
-from blixard.vm.libvirt import baggage, console_history, domains, migration
+from blixard.vm.libvirt import baggage, console_history, domains, migration, tpm_state
 from blixard.vm.libvirt.address_watch import AddressWatch
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.carrying import Parting
@@ -170,6 +170,8 @@ class MigrationCalls(OfflineCalls):
         )
         await self._ends.call(f"remove what is left of domain {domain.uuid}", remove)
         await remove_storage(domain.directory)
+        await asyncio.to_thread(tpm_state.remove, domain.uuid, self.tpm_states)
+        await asyncio.to_thread(tpm_state.prepare, domain, self.tpm_states)
         cards = {nic.mac: card(nic, self._networks) for nic in domain.nics}
         make_ready = partial(
             prepare,
@@ -185,6 +187,7 @@ class MigrationCalls(OfflineCalls):
             directory=domain.directory,
             base_path=domain.overlay.base_path,
             cdrom_path="" if domain.cdrom is None else domain.cdrom.path,
+            drivers_path="" if domain.drivers is None else domain.drivers.path,
             volumes={disk.name: disk.path for disk in domain.disks},
             cards={mac: (one.kind, one.source) for mac, one in cards.items()},
             owner=self._owner,

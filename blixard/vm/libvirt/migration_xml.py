@@ -12,7 +12,7 @@ from pathlib import PurePosixPath
 from xml.etree.ElementTree import Element, fromstring, tostring
 
 from blixard.model.errors import BlixardError, Code
-from blixard.vm.libvirt.disks_xml import CDROM, is_volume, target, volume_name
+from blixard.vm.libvirt.disks_xml import CDROM, DRIVERS, is_volume, target, volume_name
 from blixard.vm.libvirt.domain_xml import ROOT_DISK, Cache
 from blixard.vm.libvirt.mark import NAMESPACE
 from blixard.vm.libvirt.nics_xml import USER, interfaces, read_card
@@ -83,7 +83,6 @@ def _move(root: Element, berth: Berth, *, strict: bool = True) -> None:
 _OF_THE_HOST = {
     "hostdev": "a device of the host",
     "filesystem": "a directory of the host",
-    "tpm": "a TPM, whose state lies on the host",
     "shmem": "memory that it shares on the host",
     "redirdev": "a USB device from elsewhere",
 }
@@ -95,6 +94,8 @@ def what_stays(xml: str) -> str:
     for device in root.iterfind("devices/*"):
         if device.tag in _OF_THE_HOST:
             return f"it has {_OF_THE_HOST[device.tag]}"
+    if root.find("devices/tpm/backend[@type='passthrough']") is not None:
+        return "it has the TPM of the host"  # the state of an emulated one goes with the memory
     for disk in root.iterfind("devices/disk"):
         if disk.get("type") != "file":
             return f"its disk {target(disk)} is no file"
@@ -119,10 +120,11 @@ def _move_disk(disk: Element, files: _Files, berth: Berth) -> None:
     name, source = target(disk), disk.find("source")
     if source is None:
         return  # a drive without a disc
-    if name == CDROM:
-        if not berth.cdrom_path:
+    if name in {CDROM, DRIVERS}:
+        disc = berth.cdrom_path if name == CDROM else berth.drivers_path
+        if not disc:
             raise _stuck("its CD-ROM drive still has a disc that it is to have no more")
-        source.set("file", berth.cdrom_path)
+        source.set("file", disc)
         return
     if is_volume(disk):
         volume = volume_name(disk)

@@ -15,6 +15,7 @@ from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 import libvirt
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import NicModel
 from blixard.vm.backend import Nic
 from blixard.vm.libvirt.domain_xml import Definition
 from blixard.vm.libvirt.errors import RETRY_AFTER_SECONDS
@@ -30,6 +31,7 @@ from blixard.vm.libvirt.nics_xml import (
     kept_addresses,
     read_card,
 )
+from blixard.vm.libvirt.places import seat
 from blixard.vm.neighbours import neighbours
 from blixard.vm.network import USER_NETWORK_ADDRESS
 from blixard.vm.network_table import NetworkTable
@@ -71,7 +73,7 @@ def bring(connect: Any, running: Any, nics: Sequence[Nic], table: NetworkTable, 
         if new.mac in left:
             _connect(running, left[new.mac], new)
         else:
-            _plug_in(running, new)
+            _plug_in(running, new, next(nic.model for nic in nics if nic.mac == new.mac))
     if stuck:
         raise BlixardError(
             Code.UNAVAILABLE,
@@ -155,9 +157,11 @@ def _is_other_device(element: Element, new: Card) -> bool:
     return (read_card(element).kind == USER) != (new.kind == USER)
 
 
-def _plug_in(running: Any, new: Card) -> None:
+def _plug_in(running: Any, new: Card, model: NicModel) -> None:
+    element = interface(new, model)
+    seat(element, fromstring(running.XMLDesc()))  # noqa: S314 - libvirtd's own answer
     try:
-        running.attachDeviceFlags(_text(interface(new)), _LIVE)
+        running.attachDeviceFlags(_text(element), _LIVE)
     except libvirt.libvirtError as error:
         if "PCI" not in str(error):
             raise

@@ -10,6 +10,7 @@ from xml.etree.ElementTree import Element, SubElement
 
 import msgspec
 
+from blixard.model.hardware import NicModel
 from blixard.vm.backend import Nic
 from blixard.vm.network_table import NAT_NETWORK, USER_NETWORK, NetworkTable
 
@@ -42,13 +43,13 @@ def kept_addresses(nics: Iterable[Nic]) -> dict[str, str]:
     return {nic.mac: nic.address for nic in nics if nic.network == NAT_NETWORK and nic.address}
 
 
-def interface(wanted: Card) -> Element:
+def interface(wanted: Card, model: NicModel = NicModel.VIRTIO) -> Element:
     """The element of a card."""
     element = Element("interface", type=wanted.kind)
     SubElement(element, "mac", address=wanted.mac)
     if wanted.source:
         SubElement(element, "source", {wanted.kind: wanted.source})
-    SubElement(element, "model", type="virtio")
+    SubElement(element, "model", type=model.value)
     return element
 
 

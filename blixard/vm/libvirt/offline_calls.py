@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.vm import migration_sockets
 from blixard.vm.backend import Domain, Overlay
 from blixard.vm.files import make_directory, translate_os_error
-from blixard.vm.libvirt import baggage, console_history
+from blixard.vm.libvirt import baggage, console_history, tpm_state
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.carrying import Parting, Reception
 from blixard.vm.libvirt.saved import SAVES, file_of
@@ -30,7 +30,8 @@ from blixard.vm.volume_files import remove_volume
 class OfflineCalls:
     """A base of MigrationCalls; LibvirtBackend sets the attributes.
 
-    `saves` is where this process finds the memories that libvirt saved.
+    `saves` is where this process finds the memories that libvirt saved, `tpm_states` where it
+    finds the states of TPMs.
     """
 
     _guests: Apart
@@ -39,12 +40,14 @@ class OfflineCalls:
     _histories: dict[str, Reception]
     _define_anew: Callable[[Domain, str], Awaitable[None]]
     saves: Path = SAVES
+    tpm_states: Path = tpm_state.STATES
 
     async def _send_files(
         self, uuid: str, berth: Berth, sockets: Sockets, parting: Parting
     ) -> bool:
         pack = partial(baggage.pack, uuid=uuid, owner=self._owner, berth=berth, saves=self.saves)
         notes, files = await self._guests.call(f"pack domain {uuid}", pack)
+        files |= await asyncio.to_thread(baggage.tpm_files, uuid, self.tpm_states)
 
         async def gone() -> None:
             forget = partial(baggage.let_go, uuid=uuid, owner=self._owner)

@@ -16,7 +16,9 @@ import libvirt
 from blixard.vm.libvirt.definitions import definition_xml
 from blixard.vm.libvirt.errors import is_no_domain
 
-_CONTROLLERS = {"virtio-serial", "usb"}
+_CONTROLLERS = {"virtio-serial", "usb", "scsi"}
+_CONVENTIONAL = {"e1000", "rtl8139", "vmxnet3"}
+"""Cards that libvirt takes for PCI, not PCI Express."""
 Places = dict[str, dict[str, str]]
 """Device -> the attributes of its address."""
 
@@ -37,7 +39,9 @@ def keeping_places(connect: Any, xml: str, known_elsewhere: str = "") -> str:
         if not is_no_domain(error):
             raise
         known = [_parsed(known_elsewhere)] if known_elsewhere else []
-    return _text(root) if place(root, *known) else xml
+    placed = place(root, *known)
+    seated = [seat(card, root) for card in root.findall("devices/interface")]
+    return _text(root) if placed or any(seated) else xml
 
 
 def settle(connect: Any, running: Any) -> None:
@@ -76,6 +80,24 @@ def place(definition: Element, *known: Element) -> bool:
                 SubElement(element, "address", after)
     _add_ports(definition, max((int(bus, 16) for bus in kept), default=0))
     return changed
+
+
+def seat(card: Element, domain: Element) -> bool:
+    """Give a conventional card without a place the first free port of a domain; whether it got one.
+
+    libvirt would add a bridge for it, on which places are not kept, and plug none into a running
+    guest that has no bridge. Pure.
+    """
+    model = card.find("model")
+    if model is None or model.get("type") not in _CONVENTIONAL or _address(card) is not None:
+        return False
+    taken = {int(one["bus"], 16) for one in map(_address, domain.iterfind("devices/*")) if one}
+    ports = domain.iterfind("devices/controller[@model='pcie-root-port']")
+    free = {int(port.get("index", "0")) for port in ports} - taken
+    if free:
+        bus = f"{min(free):#04x}"
+        SubElement(card, "address", type="pci", domain="0", bus=bus, slot="0", function="0")
+    return bool(free)
 
 
 def _devices(domain: Element) -> Iterator[tuple[str, Element]]:

@@ -40,6 +40,14 @@ SPEC_FIELDS = {
     "autostart_order": "autostart_order",
     "autostart_delay": "autostart_delay_seconds",
     "placement": "placement",
+    "os": "os",
+    "disk_bus": "disk_bus",
+    "nic_model": "nic_model",
+    "clock": "clock",
+    "tpm": "tpm",
+    "secure_boot": "secure_boot",
+    "hyperv": "hyperv",
+    "drivers": "drivers",
 }
 """Option of the module -> field of VmSpec."""
 

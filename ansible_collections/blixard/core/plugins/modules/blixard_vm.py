@@ -80,6 +80,64 @@ options:
       - The cluster makes it V(none) for a new VM when it is not given.
     type: str
     choices: [none, vnc]
+  os:
+    description:
+      - What the guest runs. A new Windows VM gets 2 CPUs, 4 GiB, UEFI, a screen, SATA, e1000e,
+        local time and Hyper-V features, V(windows-11) a TPM and secure boot too, except where other
+        options say otherwise. On an existing VM it sets nothing else.
+      - The cluster makes it V(other) for a new VM when it is not given.
+    type: str
+    choices: [other, linux, windows-10, windows-11, windows-server]
+    version_added: 0.9.0
+  disk_bus:
+    description:
+      - How the root disk and the volumes are connected. V(scsi) is virtio-scsi. V(sata) needs no
+        driver, and takes volumes only while the VM is off. Changes take effect at the next start.
+      - The cluster makes it V(virtio) for a new VM when neither it nor O(os) is given.
+    type: str
+    choices: [virtio, sata, scsi]
+    version_added: 0.9.0
+  nic_model:
+    description:
+      - What the network cards are. Changes take effect at the next start.
+      - The cluster makes it V(virtio) for a new VM when neither it nor O(os) is given.
+    type: str
+    choices: [virtio, e1000, e1000e, vmxnet3, rtl8139]
+    version_added: 0.9.0
+  clock:
+    description:
+      - What the hardware clock shows. V(local) is the time of the node's zone. Changes take effect
+        at the next start.
+      - The cluster makes it V(utc) for a new VM when neither it nor O(os) is given.
+    type: str
+    choices: [utc, local]
+    version_added: 0.9.0
+  tpm:
+    description:
+      - A TPM 2.0, whose keys stay with the VM. The guest gets it at its next start. It cannot be
+        taken away again, and a VM that has one takes no snapshots.
+      - With O(clone_of) a VM that has one, say V(true) for a new, empty TPM or V(false) for none.
+    type: bool
+    version_added: 0.9.0
+  secure_boot:
+    description:
+      - UEFI starts only loaders that Microsoft or Debian has signed. With and without it the
+        firmware has separate variables, boot entries among them. Changes take effect at the next
+        start.
+    type: bool
+    version_added: 0.9.0
+  hyperv:
+    description:
+      - Hyper-V features, with which Windows runs faster and keeps its time. Changes take effect at
+        the next start.
+    type: bool
+    version_added: 0.9.0
+  drivers:
+    description:
+      - Image in a second CD-ROM drive, as for O(cdrom), with drivers for an installer. The guest
+        never boots from it, and gets the drive at its next start. An empty string ejects it.
+    type: str
+    version_added: 0.9.0
   disk:
     description:
       - Size of the disk in MiB, or with a unit, as V(10GiB). Without it, as large as the image.
@@ -364,6 +422,16 @@ EXAMPLES = r"""
     state: started
     wait_for: [address]
   register: web1
+
+- name: Install Windows 11 on an empty disk, with a second disc that has drivers
+  blixard.core.blixard_vm:
+    name: desk1
+    image: empty
+    disk: 64GiB
+    os: windows-11
+    cdrom: windows-11:24h2
+    drivers: virtio-win
+    state: started
 
 - name: Make a VM that boots by UEFI, has a screen, and can grow while it runs
   blixard.core.blixard_vm:

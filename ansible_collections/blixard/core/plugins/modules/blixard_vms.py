@@ -91,6 +91,42 @@ options:
         description: See O(blixard.core.blixard_vm#module:graphics).
         type: str
         choices: [none, vnc]
+      os:
+        description: See O(blixard.core.blixard_vm#module:os).
+        type: str
+        choices: [other, linux, windows-10, windows-11, windows-server]
+        version_added: 0.9.0
+      disk_bus:
+        description: See O(blixard.core.blixard_vm#module:disk_bus).
+        type: str
+        choices: [virtio, sata, scsi]
+        version_added: 0.9.0
+      nic_model:
+        description: See O(blixard.core.blixard_vm#module:nic_model).
+        type: str
+        choices: [virtio, e1000, e1000e, vmxnet3, rtl8139]
+        version_added: 0.9.0
+      clock:
+        description: See O(blixard.core.blixard_vm#module:clock).
+        type: str
+        choices: [utc, local]
+        version_added: 0.9.0
+      tpm:
+        description: See O(blixard.core.blixard_vm#module:tpm).
+        type: bool
+        version_added: 0.9.0
+      secure_boot:
+        description: See O(blixard.core.blixard_vm#module:secure_boot).
+        type: bool
+        version_added: 0.9.0
+      hyperv:
+        description: See O(blixard.core.blixard_vm#module:hyperv).
+        type: bool
+        version_added: 0.9.0
+      drivers:
+        description: See O(blixard.core.blixard_vm#module:drivers).
+        type: str
+        version_added: 0.9.0
       max_vcpus:
         description: See O(blixard.core.blixard_vm#module:max_vcpus).
         type: int

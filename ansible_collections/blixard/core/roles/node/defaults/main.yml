@@ -15,6 +15,8 @@ blixard_packages:
   - libvirt-daemon-system
   - logrotate
   - ovmf
+  - swtpm
+  - swtpm-tools
   - python3-libvirt
   - python3-venv
   - qemu-system-x86

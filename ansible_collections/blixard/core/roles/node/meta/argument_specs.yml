@@ -66,6 +66,8 @@ argument_specs:
           - libvirt-daemon-system
           - logrotate
           - ovmf
+          - swtpm
+          - swtpm-tools
           - python3-libvirt
           - python3-venv
           - qemu-system-x86

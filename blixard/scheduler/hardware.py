@@ -1,0 +1,93 @@
+"""Decisions on a VM's hardware: what a kind of guest gets, and what goes together. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.record import VmRecord
+from blixard.model.vm import Firmware, Graphics, VmSpec
+
+# SATA and e1000e: Windows has drivers for both, and none for virtio.
+_WINDOWS: Mapping[str, object] = {
+    "vcpus": 2,
+    "memory_mib": 4096,
+    "firmware": Firmware.UEFI,
+    "graphics": Graphics.VNC,
+    "disk_bus": DiskBus.SATA,
+    "nic_model": NicModel.E1000E,
+    "clock": GuestClock.LOCAL,
+    "hyperv": True,
+}
+PRESETS: Mapping[GuestOs, Mapping[str, object]] = {
+    GuestOs.WINDOWS_10: _WINDOWS,
+    GuestOs.WINDOWS_SERVER: _WINDOWS,
+    GuestOs.WINDOWS_11: {**_WINDOWS, "tpm": True, "secure_boot": True},
+}
+"""What a new VM of a kind has in place of the defaults, which suit Linux."""
+
+
+def preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
+    """A new VM's spec with what its kind of guest needs, wherever nothing else is given."""
+    values = {name: one for name, one in PRESETS.get(spec.os, {}).items() if name not in given}
+    if "firmware" not in given and spec.secure_boot:
+        values["firmware"] = Firmware.UEFI
+    if "firmware" in given and spec.firmware is Firmware.BIOS:
+        values.pop("secure_boot", None)
+    return replace(spec, **values) if values else spec
+
+
+def check(spec: VmSpec) -> None:
+    """Whether the parts go together. :raises BlixardError: INVALID_ARGUMENT."""
+    if spec.secure_boot and spec.firmware is not Firmware.UEFI:
+        raise invalid("spec.secure_boot", "needs firmware uefi: give that, or turn secure_boot off")
+    for place, disk in enumerate(spec.disks):
+        if disk.read_only and spec.disk_bus is DiskBus.SATA:
+            raise invalid(
+                f"spec.disks[{place}].read_only",
+                "a SATA disk cannot be read-only: leave that out, or take disk_bus scsi or virtio",
+            )
+
+
+def check_change(record: VmRecord, spec: VmSpec, *, runs_on: bool) -> None:
+    """Whether a VM can get the hardware of `spec`.
+
+    :param runs_on: its guest is on, and stays so.
+    :raises BlixardError: FAILED_PRECONDITION.
+    """
+    had = record.spec
+    if had.tpm and not spec.tpm:
+        raise _refused(
+            "tpm",
+            f"the keys in the TPM of {record.name} would be lost: clone it with tpm off for a VM "
+            "without one",
+        )
+    if spec.tpm and not had.tpm and record.kept_snapshots:
+        raise _refused(
+            "tpm", f"VM {record.name} has snapshots, which would hold no TPM: delete them first"
+        )
+    plugged = {one.volume for one in had.disks} != {one.volume for one in spec.disks}
+    if plugged and runs_on and had.disk_bus is spec.disk_bus is DiskBus.SATA:
+        raise _refused(
+            "disks", f"SATA disks are not plugged while a guest runs: stop {record.name} first"
+        )
+
+
+def check_clone(source: VmRecord, given: frozenset[str]) -> None:
+    """A TPM is a machine's identity: a clone never gets it, and has to say that it knows.
+
+    :raises BlixardError: FAILED_PRECONDITION.
+    """
+    if source.spec.tpm and "tpm" not in given:
+        raise _refused(
+            "tpm",
+            f"a clone does not get the keys in the TPM of {source.name}, so that BitLocker asks "
+            "for its recovery key: say tpm on for a new, empty TPM, or off for none",
+        )
+
+
+def _refused(field: str, why: str) -> BlixardError:
+    return BlixardError(Code.FAILED_PRECONDITION, why, field=f"spec.{field}")

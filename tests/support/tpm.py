@@ -1,0 +1,35 @@
+"""Shell lines with which the test guest keeps a word in its TPM 2.0, and reads it again.
+
+The commands are those of the TPM 2.0 Library, part 3, section 31, with the owner's empty password.
+"""
+
+from __future__ import annotations
+
+import struct
+
+WORD_BYTES = 8
+_OWNER, _INDEX = 0x40000001, 0x01500016
+_PASSWORD = struct.pack(">IIHBH", 9, 0x40000009, 0, 0, 0)
+_DEFINE, _WRITE, _READ = 0x12A, 0x137, 0x14E
+
+
+def _asking(code: int, handles: tuple[int, ...], parameters: bytes) -> str:
+    body = struct.pack(f">{len(handles)}I", *handles) + _PASSWORD + parameters
+    command = struct.pack(">HII", 0x8002, 10 + len(body), code) + body
+    text = "".join(f"\\{byte:03o}" for byte in command)
+    return (
+        f"printf '{text}' >/run/ask; "
+        "(dd if=/run/ask bs=256 >&3; dd bs=256 count=1 <&3) 3<>/dev/tpm0 2>/dev/null"
+    )
+
+
+def keeping(word: bytes) -> str:
+    """Stores a word of eight bytes."""
+    public = struct.pack(">IHIHH", _INDEX, 0x000B, 0x00020002, 0, WORD_BYTES)
+    define = _asking(_DEFINE, (_OWNER,), struct.pack(">HH", 0, len(public)) + public)
+    write = _asking(_WRITE, (_OWNER, _INDEX), struct.pack(">H8sH", WORD_BYTES, word, 0))
+    return f"{define}; {write}"
+
+
+READING = _asking(_READ, (_OWNER, _INDEX), struct.pack(">HH", WORD_BYTES, 0))
+"""Prints the TPM's answer, which has the word."""
