@@ -37,15 +37,15 @@ def vm_table(vms: Sequence[Vm]) -> str:
     )
 
 
-def vm_details(vm: Vm) -> str:
-    """Everything about one VM."""
+def vm_details(vm: Vm, *, made: bool = True) -> str:
+    """Everything about one VM; or, of one that is not `made`, what it would be."""
     spec, status = vm.spec, vm.status
     return pairs(
         (
             ("name", spec.name),
             ("tenant", vm.tenant),
             ("description", spec.description),
-            ("state", status.state.value),
+            ("state", status.state.value if made else ""),
             ("message", status.message),
             ("asked for", vm.power.value),
             ("node", vm.node),
@@ -74,7 +74,7 @@ def vm_details(vm: Vm) -> str:
             ("snapshots", ", ".join(one.name for one in vm.snapshots)),
             ("reverting to", vm.reverting_to),
             ("uuid", vm.uuid),
-            ("created", moment(vm.created_at_ms)),
+            ("created", moment(vm.created_at_ms) if made else ""),
         )
     )
 

@@ -7,18 +7,30 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli import fields
+from blixard.cli import fields, hardware
 from blixard.cli.options import Tenant, command
 from blixard.cli.progress import transferring
 from blixard.cli.session import Session
 from blixard.cli.settling import Patience, Wait, settled
 from blixard.cli.tables import table
 from blixard.cli.values import mapping
-from blixard.cli.views import vm_line
+from blixard.cli.views import vm_details, vm_line
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.sizes import format_mib
-from blixard.model.vm import Power, WaitCondition
+from blixard.model.vm import Power, Vm, WaitCondition
+
+Networks = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--network",
+        metavar="NETWORK",
+        help="The network of its cards; repeated, that of each card in turn. Default: user.",
+    ),
+]
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", help="Only show the VM as it would be, and what would differ.")
+]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -47,14 +59,19 @@ async def adopt(
     hostname: fields.Hostname = None,
     user_data: fields.UserData = None,
     network_config: fields.NetworkConfig = None,
+    network: Networks = None,
+    disk_bus: hardware.Bus = None,
+    nic_model: hardware.Model = None,
+    dry_run: DryRun = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
     patience: Patience = None,
     tenant: Tenant = "",
 ) -> None:
-    """Make a VM from a libvirt domain that somebody else has defined, with a copy of its disk.
+    """Make a VM from a libvirt domain that somebody else has defined, with copies of its disks.
 
-    The domain and its disk stay as they are. Example: blixard vm adopt legacy --name web1
+    The domain and its disks stay as they are, and what differs in the VM is listed. Example:
+    blixard vm adopt legacy --name web1
     """
     if list_:
         if domain or name:
@@ -75,21 +92,39 @@ async def adopt(
         hostname=hostname,
         user_data=user_data,
         network_config=network_config,
+        disk_bus=disk_bus,
+        nic_model=nic_model,
     )
     power, goal = (
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
     )
     vm = None
     with transferring(domain, quiet=session.settings.quiet) as report:
-        items = session.client.adopt_vm(domain, spec, update_mask=mask, power=power, tenant=tenant)
+        items = session.client.adopt_vm(
+            domain,
+            spec,
+            update_mask=mask,
+            power=power,
+            tenant=tenant,
+            networks=network or (),
+            dry_run=dry_run,
+        )
         async with aclosing(items):
             async for item in items:
                 report(item.done_bytes, item.total_bytes)
                 vm = item.vm or vm
     if vm is None:
         raise BlixardError(Code.INTERNAL, "the daemon ended without saying what became of it")
+    if dry_run:
+        show_foreseen(session, vm)
+        return
     vm = await settled(session, vm, goal, wait, patience)
     session.result(vm, vm_line(vm))
+
+
+def show_foreseen(session: Session, vm: Vm) -> None:
+    """The result of a dry run."""
+    session.show(vm, lambda: f"{vm.spec.name} would be created:\n{vm_details(vm, made=False)}")
 
 
 async def discard(
@@ -113,7 +148,7 @@ def _table(domains: tuple[ForeignDomain, ...]) -> str:
             one.name,
             str(one.vcpus),
             format_mib(one.memory_mib),
-            one.disk_path,
+            ", ".join(one.disk_paths) or one.disk_path,
             (one.problem or "can be adopted") + ("; left over" if one.left_over else ""),
         )
         for one in domains

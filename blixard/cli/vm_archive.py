@@ -8,11 +8,12 @@ from typing import Annotated
 import typer
 
 from blixard.cli import fields
-from blixard.cli.options import command
+from blixard.cli.options import Tenant, command
 from blixard.cli.progress import transferring
 from blixard.cli.session import Session
 from blixard.cli.settling import Patience, Wait, settled
 from blixard.cli.views import vm_line
+from blixard.cli.vm_adopt import DryRun, Networks, show_foreseen
 from blixard.cli.vm_clone import Source
 from blixard.model.sizes import format_bytes
 from blixard.model.vm import Power, WaitCondition
@@ -45,21 +46,46 @@ async def export(
 
 async def import_(
     session: Session,
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="An archive of vm export.")],
+    file: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE",
+            help="An archive of vm export, an .ova or .ovf, Proxmox's ID.conf, or a domain's XML.",
+        ),
+    ],
     name: Annotated[
-        str, typer.Option("--name", metavar="NAME", help="Another name than the archive's.")
+        str, typer.Option("--name", metavar="NAME", help="Another name than the file says.")
     ] = "",
     vcpus: fields.Vcpus = None,
     memory: fields.Memory = None,
     disk: fields.Disk = None,
     hostname: fields.Hostname = None,
+    network: Networks = None,
+    disks: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--disks", metavar="DIR", help="Where the disks lie, if not beside FILE. Repeatable."
+        ),
+    ] = None,
+    part: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--file",
+            metavar="PART=PATH",
+            help="The file or block device of one part, as scsi0=/dev/pve/vm-100-disk-0. "
+            "Repeatable.",
+        ),
+    ] = None,
+    dry_run: DryRun = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
     patience: Patience = None,
+    tenant: Tenant = "",
 ) -> None:
-    """Create a VM from an archive of vm export. Its disk becomes an image.
+    """Create a VM from an archive of vm export, or from a machine of Proxmox, VMware or libvirt.
 
-    What is given replaces what the archive says. Example: blixard vm import web1.tar --name web2
+    Its first disk becomes an image, the others volumes. What is given replaces what the file says,
+    and what differs from the machine is listed. Example: blixard vm import shop.ova --network lan
     """
     # The archive may have the name; any good one stands for it in the judgement of the rest.
     spec, _ = fields.given_spec(
@@ -78,7 +104,22 @@ async def import_(
             disk_mib=spec.disk_mib,
             hostname=spec.hostname,
             progress=report,
+            tenant=tenant,
+            networks=network or (),
+            directories=disks or (),
+            files=dict(map(_part, part or ())),
+            dry_run=dry_run,
         )
+    if dry_run:
+        show_foreseen(session, vm)
+        return
     session.vm = vm.spec.name
     vm = await settled(session, vm, goal, wait, patience)
     session.result(vm, vm_line(vm))
+
+
+def _part(text: str) -> tuple[str, Path]:
+    label, _, path = text.partition("=")
+    if not label or not path:
+        raise typer.BadParameter(f"{text} is not PART=PATH", param_hint="--file")
+    return label, Path(path).expanduser()  # the shell leaves a ~ after = alone

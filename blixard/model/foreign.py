@@ -8,9 +8,10 @@ from blixard.model.base import Value
 class ForeignDomain(Value, frozen=True):
     """One domain that somebody else has defined; sizes as in its definition.
 
-    `macs` are its network cards' addresses in order, `disk_path` its one disk. `problem` says why
-    it cannot be adopted as it is; empty where it can. `left_over`: the node made it for a VM that
-    the cluster no longer has, so that it can be removed as well.
+    `macs` are its network cards' addresses in order, `disk_paths` its disks, the first of which
+    it boots from: `disk_path`. `problem` says why it cannot be adopted as it is; empty where it
+    can. `left_over`: the node made it for a VM that the cluster no longer has, so that it can be
+    removed as well.
     """
 
     name: str = ""
@@ -21,3 +22,4 @@ class ForeignDomain(Value, frozen=True):
     disk_path: str = ""
     problem: str = ""
     left_over: bool = False
+    disk_paths: tuple[str, ...] = ()

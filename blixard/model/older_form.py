@@ -7,6 +7,7 @@ not know; and a request that is repeated at a leader of the other version must s
 from __future__ import annotations
 
 _EMPTY_ENDS = (
+    b',"networks":[],"dry_run":false}',
     b',"given":[]}',
     b',"from_index":0}',
     b',"home":""}',

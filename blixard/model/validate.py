@@ -216,6 +216,13 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
             seen.add(value_)
 
 
+def _networks(value: tuple[str, ...], field: str) -> None:
+    if len(value) > (limit := BY_NAME["nics"].maximum):
+        raise invalid(field, f"{len(value)} networks are too many: at most {limit}")
+    for place, name in enumerate(value):
+        network_name(name, f"{field}[{place}]")
+
+
 def tenant(value: str, field: str = "tenant", *, shared: bool = False) -> None:
     """A tenant's name: a DNS label (RFC 1123); that for shared images only with `shared`.
 
@@ -368,6 +375,7 @@ NIC: Mapping[str, Rule] = {
     "mac": optional(_written(mac, MAC_PATTERN)),
     "address": optional(_written(nat_address, _IPV4.pattern)),
 }
+NETWORKS = Rule(_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords})
 DISK: Mapping[str, Rule] = {"volume": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)}
 
 _GROUPS = Rule(

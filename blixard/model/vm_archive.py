@@ -5,7 +5,8 @@ Three regular members in this order, and nothing else:
 ``SHA256SUMS``
     the sums of the other two, as sha256sum(1) writes them;
 ``vm.json``
-    a :class:`Manifest`: the specification without its image, its disc and its user-data;
+    a :class:`Manifest`: the specification without its image, its discs and its user-data; and the
+    variables of its firmware and the state of its TPM, where it has any;
 ``disk.qcow2`` or ``disk.raw``
     the root disk as an image that needs no other.
 
@@ -20,6 +21,7 @@ import tarfile
 import msgspec
 
 from blixard.model.base import Value
+from blixard.model.boot_state import BootState, tpm_in
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat
 from blixard.model.validate import shown
@@ -36,7 +38,7 @@ END = bytes(2 * BLOCK_BYTES)
 """Two blocks of zeros end an archive."""
 
 SUMS_MAX = 4096
-MANIFEST_MAX = 1 << 20
+MANIFEST_MAX = 4 << 20
 
 _LINE = re.compile(r"([0-9a-f]{64}) [ *]([A-Za-z0-9.]{1,32})")
 
@@ -48,6 +50,7 @@ class Manifest(Value, frozen=True):
     version: int
     spec: VmSpec
     created_at_ms: int = 0
+    boot_state: BootState | msgspec.UnsetType = msgspec.UNSET
 
 
 def header(name: str, size: int, at_ms: int) -> bytes:
@@ -109,6 +112,8 @@ def read_manifest(data: bytes) -> Manifest:
         raise refused(f"has version {manifest.version}; this node reads version {VERSION}")
     if manifest.spec.image or manifest.spec.user_data:
         raise refused(f"has a {MANIFEST} with an image or user-data, which belong elsewhere")
+    if manifest.boot_state and tpm_in(manifest.boot_state.tpm) != manifest.boot_state.tpm:
+        raise refused(f"has a {MANIFEST} with a TPM's state that swtpm did not write")
     return manifest
 
 

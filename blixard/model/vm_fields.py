@@ -303,8 +303,8 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="disk_bus",
         type=FieldType.CHOICE,
-        help="How the root disk and the volumes are connected: virtio, scsi (virtio-scsi), or sata, "
-        "which needs no driver and takes volumes only while the VM is off.",
+        help="How the root disk and the volumes are connected: virtio, scsi (virtio-scsi), or "
+        "sata, which needs no driver and takes volumes only while the VM is off.",
         example="sata",
         change=Change.REBOOT,
         default=DiskBus.VIRTIO,
@@ -341,8 +341,8 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="secure_boot",
         type=FieldType.BOOLEAN,
-        help="UEFI starts only loaders that Microsoft or Debian has signed. With and without it the "
-        "firmware has separate variables, boot entries among them.",
+        help="UEFI starts only loaders that Microsoft or Debian has signed. With and without it "
+        "the firmware has separate variables, boot entries among them.",
         example="true",
         change=Change.REBOOT,
         default=False,

@@ -68,9 +68,8 @@ def advised_at_last(
                     yield item
                     continue
                 state = ctx.core.state
-                yield replace(
-                    item, warnings=await asyncio.to_thread(_warnings, state, request, item.vm)
-                )
+                found = await asyncio.to_thread(_warnings, state, request, item.vm)
+                yield replace(item, warnings=item.warnings + found)
 
     return advising
 

@@ -24,10 +24,12 @@ from blixard.model.vm_archive import (
 
 RECORD_BYTES = 20 * BLOCK_BYTES
 """tar(1) fills its last record of this size with zeros."""
+FILLING_MAX = 4 << 20
 
 
 class ArchiveReader:
-    """The parts of an archive: `head`, then `disk`, then `end`, once each and in this order.
+    """The parts of an archive: `head`, then `disk`, then `end`, once each and in this order. One
+    of another hypervisor is read by `member`, then `whole` or `content`, and at last `drain`.
 
     Every method raises INVALID_ARGUMENT for what does not belong there.
     """
@@ -53,17 +55,47 @@ class ArchiveReader:
         self.disk_sha256 = sums[self.disk_name]
         return manifest
 
-    async def disk(self) -> AsyncIterator[bytes]:
+    def disk(self) -> AsyncIterator[bytes]:
         """The disk's bytes in order."""
-        left = self.disk_bytes
+        return self.content(self.disk_name, self.disk_bytes)
+
+    async def first_name(self) -> str:
+        """That of the first member, which is still to be read."""
+        await self._more(BLOCK_BYTES, SUMS)
+        return read_header(bytes(self._buffer[:BLOCK_BYTES]))[0]
+
+    async def member(self) -> tuple[str, int] | None:
+        """The next one's name and size; None at the end."""
+        block = await self._take(BLOCK_BYTES, "the next header")
+        return read_header(block) if any(block) else None
+
+    async def content(self, name: str, size: int) -> AsyncIterator[bytes]:
+        """The bytes of the member whose header was read, in order."""
+        left = size
         while left:
             if not self._buffer:
-                await self._more(1, self.disk_name)
+                await self._more(1, name)
             piece = bytes(self._buffer[:left])
             del self._buffer[: len(piece)]
             left -= len(piece)
             yield piece
-        await self._skip_padding(self.disk_bytes, self.disk_name)
+        await self._skip_padding(size, name)
+
+    async def whole(self, name: str, size: int, limit: int) -> bytes:
+        """As `content`, of a member of at most `limit` bytes."""
+        if size > limit:
+            raise refused(f"has a {name} of {size} bytes: at most {limit}")
+        data = await self._take(size, name)
+        await self._skip_padding(size, name)
+        return data
+
+    async def drain(self) -> None:
+        """Read the zeros with which programs fill an archive up."""
+        extra = 0
+        async for piece in self._body:
+            extra += len(piece)
+            if extra > FILLING_MAX:
+                raise refused("goes on after its end")
 
     async def end(self) -> None:
         """Nothing but the end may follow the disk."""
@@ -78,12 +110,7 @@ class ArchiveReader:
             raise refused("goes on after its end")
 
     async def _small(self, name: str, limit: int) -> bytes:
-        _, size = await self._header(name)
-        if size > limit:
-            raise refused(f"has a {name} of {size} bytes: at most {limit}")
-        data = await self._take(size, name)
-        await self._skip_padding(size, name)
-        return data
+        return await self.whole(*await self._header(name), limit)
 
     async def _header(self, *due: str) -> tuple[str, int]:
         name, size = read_header(await self._take(BLOCK_BYTES, " or ".join(due)))

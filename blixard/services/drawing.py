@@ -34,11 +34,11 @@ def drawn(body: c.Body, secrets: SecretBox, random: Random) -> c.Body:
 
 
 def _volume(volume: VolumeRecord, random: Random) -> VolumeRecord:
-    return replace(volume, uuid=_uuid(random))
+    return replace(volume, uuid=volume.uuid or draw_uuid(random))
 
 
 def _vm(vm: VmRecord, secrets: SecretBox, random: Random) -> VmRecord:
-    own = _uuid(random)
+    own = vm.uuid or draw_uuid(random)
     text = vm.spec.user_data
     if vm.sealed_user_data is not UNSET:
         assert vm.clone_of is not UNSET, "only a clone comes with a box, its source's"
@@ -54,5 +54,6 @@ def _with_user_data(body: c.ChangeVm, secrets: SecretBox) -> c.ChangeVm:
     return replace(body, spec=replace(body.spec, user_data=""), user_data=sealed)
 
 
-def _uuid(random: Random) -> str:
+def draw_uuid(random: Random) -> str:
+    """A new one. Who has files for a thing before it is proposed draws its UUID itself."""
     return str(uuid.UUID(bytes=random(16), version=4))

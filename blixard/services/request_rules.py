@@ -24,6 +24,7 @@ from blixard.model.tenant import SHARED
 from blixard.model.validate import (
     IMAGE_NAME,
     IMAGE_VERSION,
+    NETWORKS,
     SHA256,
     SPEC,
     TOKEN_ID,
@@ -178,6 +179,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         **_OWNER,
         "name": optional(VM_NAME),
         **{name: if_given(SPEC[name]) for name in ("vcpus", "memory_mib", "disk_mib", "hostname")},
+        "networks": NETWORKS,
         "power": _NEW_POWER,
     },
     r.AdoptVmRequest: {
@@ -186,6 +188,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
             "the name of a domain of the node that is not ours", line(DOMAIN_MAX), minLength=1
         ),
         **_NEW_VM,
+        "networks": NETWORKS,
     },
     r.DiscardForeignDomainRequest: {
         "domain": _said(

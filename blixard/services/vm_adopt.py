@@ -1,12 +1,12 @@
 """VmService/ListForeignDomains and AdoptVm: a VM made from a domain that somebody else defined.
 
-The domain and its disk are read and stay as they are: whatever becomes of the VM, they are there.
+The domain and its disks are read and stay as they are: whatever becomes of the VM, they are there.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -17,23 +17,24 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.images.stored import StoredImage
 from blixard.images.verifying import Progress
+from blixard.machines import fitting
+from blixard.machines.machine import Machine
 from blixard.model import requests as r
-from blixard.model import validate
+from blixard.model.boot_state import BootState, tpm_in, variables_in
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
-from blixard.model.record import Outcome
-from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec
-from blixard.model.volume import MIB
-from blixard.scheduler.vms import Wish, given_fields
-from blixard.services import leftovers, views
+from blixard.model.vm import Vm, VmSpec
+from blixard.scheduler.vms import given_fields
+from blixard.services import leftovers
 from blixard.services.arrivals import Arrivals
-from blixard.services.barring import barred_for_new
-from blixard.services.core import Core, Decision, Request
+from blixard.services.core import Core, Request
 from blixard.services.importing import Finished, watched
+from blixard.services.vm_cargo import Cargo, loading
 from blixard.services.vm_export import scratch
-from blixard.services.vm_import import check_free, decide
-from blixard.vm.adopting import adoptable, discardable
+from blixard.services.vm_landing import Landing, made_by
+from blixard.vm import boot_state
+from blixard.vm.adopting import discardable
 from blixard.vm.volume_files import remove_volume
 
 _log = structlog.get_logger(__name__)
@@ -64,56 +65,62 @@ async def discard_foreign_domain(
 def adopt_vm(
     arrivals: Arrivals,
 ) -> Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]]:
-    """The handler of AdoptVm."""
+    """The handler of AdoptVm. The warnings of its last item say what differs from the domain."""
 
     async def handle(ctx: Request, request: r.AdoptVmRequest) -> AsyncIterator[r.AdoptProgress]:
+        core = ctx.core
         if (known := ctx.repeated()) is not None:
-            yield _last(ctx.core, known)
+            yield r.AdoptProgress(vm=made_by(core, known))
             return
-        domain = adoptable(
-            await ctx.core.adopting().foreign(leftovers.left(ctx.core)), request.domain
-        )
-        check_free(ctx.core.state, request.spec.name)
-        ctx.judge_new_vm(request.spec)
-        async with arrivals.importing():
-            stored: StoredImage | None = None
-            async with aclosing(_stored(ctx.core, domain)) as items:
-                async for item in items:
-                    if isinstance(item, StoredImage):
-                        stored = item
-                    else:
-                        yield item
-            assert stored is not None, "it ends with what was stored, or raises"
-            wish = _wish(ctx, request, domain, stored)
-            async with ctx.core.copies.keep(stored.sha256):
-                outcome = await ctx.commit(
-                    lambda state: Decision(body=decide(ctx.core, state, wish, stored))
-                )
-        assert outcome is not None
-        yield _last(ctx.core, outcome)
+        domain, machine = await core.adopting().describe(request.domain, leftovers.left(core))
+        own = fitting.spec_for(machine, request.spec.name, core.state.macs)
+        spec, volumes = _wished(own, request), [disk.volume for disk in own.disks]
+        landing = Landing(ctx, spec, request.power, volumes=volumes)
+        vm: Vm | None = None
+        async with arrivals.importing(), loading(core) as cargo:
+            cargo.boot_state = await _boot_state(core, domain, machine, spec)
+            if request.dry_run:
+                vm = landing.foresee(cargo, machine.disks[0].size_bytes)
+            else:
+                landing.check(cargo, machine.disks[0].size_bytes)
+                copy = partial(_copied, core, domain.name, volumes, cargo)
+                work = watched(copy, name=f"adopt {domain.name}", total_bytes=0)
+                async with aclosing(work) as items:
+                    async for item in items:
+                        if isinstance(item, Finished):
+                            vm = made_by(core, await landing.commit(item.result, cargo))
+                        else:
+                            yield r.AdoptProgress(done_bytes=item[0], total_bytes=item[1])
+        differences = fitting.differences(machine, vm.spec if vm else spec, cargo.boot_state)
+        yield r.AdoptProgress(vm=vm, warnings=differences)
 
     return handle
 
 
-async def _stored(
-    core: Core, domain: ForeignDomain
-) -> AsyncGenerator[r.AdoptProgress | StoredImage, None]:
-    """Put the domain's disk into the store, telling how far it is."""
-    async with scratch(core) as file:
-        work = watched(
-            partial(_copied, core, domain, file.fileno()),
-            name=f"adopt {domain.name}",
-            total_bytes=0,
-        )
-        async with aclosing(work) as items:
-            async for item in items:
-                if isinstance(item, Finished):
-                    yield item.result
-                else:
-                    yield r.AdoptProgress(done_bytes=item[0], total_bytes=item[1])
+def _wished(own: VmSpec, request: r.AdoptVmRequest) -> VmSpec:
+    """The domain's own values, but for what the caller gives; volumes come after its own."""
+    given = given_fields(request.spec, request.update_mask)
+    spec = replace(own, **{name: getattr(request.spec, name) for name in given})
+    disks = own.disks + (request.spec.disks if "disks" in given else ())
+    return replace(spec, disks=disks, nics=fitting.on_networks(spec.nics, request.networks))
 
 
-async def _copied(core: Core, domain: ForeignDomain, fd: int, progress: Progress) -> StoredImage:
+async def _boot_state(
+    core: Core, domain: ForeignDomain, machine: Machine, spec: VmSpec
+) -> BootState:
+    variables = tpm = b""
+    # Those from without secure boot have no keys, and would let any loader boot.
+    if machine.variables is not None and machine.secure_boot >= spec.secure_boot:
+        variables = await in_thread(partial(boot_state.read, Path(machine.variables.file)))
+    if machine.tpm_state is not None:
+        tpm = await core.adopting().tpm_of(domain.uuid)
+    return BootState(variables=variables_in(variables), tpm=tpm_in(tpm))
+
+
+async def _copied(
+    core: Core, domain: str, volumes: Sequence[str], cargo: Cargo, progress: Progress
+) -> StoredImage:
+    """The first disk in the store, and the others in the cargo."""
     task = asyncio.current_task()
     assert task is not None
 
@@ -121,44 +128,18 @@ async def _copied(core: Core, domain: ForeignDomain, fd: int, progress: Progress
         progress(done, total)
         return not task.cancelling()
 
-    format_: ImageFormat | None = await core.adopting().export_foreign(
-        domain.name, fd, proceed, leftovers.left(core)
-    )
-    if format_ is None:
-        raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
-    return await core.images.import_fd(fd, declared_format=format_.value, progress=progress)
+    async def copy(disk: int, fd: int) -> ImageFormat:
+        export = core.adopting().export_foreign
+        format_ = await export(domain, fd, proceed, leftovers.left(core), disk=disk)
+        if format_ is None:
+            raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
+        return format_
 
-
-def _wish(
-    ctx: Request, request: r.AdoptVmRequest, domain: ForeignDomain, stored: StoredImage
-) -> Wish:
-    """The domain's own values, but for what the caller gives."""
-    core = ctx.core
-    given = given_fields(request.spec, request.update_mask)
-    taken = {nic.mac for vm in core.state.vms.values() for nic in vm.spec.nics}
-    own = VmSpec(
-        vcpus=domain.vcpus,
-        memory_mib=domain.memory_mib,
-        # The guest's settings of its network may go by these.
-        nics=tuple(NicSpec(mac="" if mac in taken else mac) for mac in domain.macs),
-        disk_mib=-(-stored.virtual_size_bytes // MIB),
-    )
-    spec = replace(own, **{name: getattr(request.spec, name) for name in given})
-    spec = replace(spec, name=request.spec.name, image=f"sha256:{stored.sha256}")
-    everything = given | {"vcpus", "memory_mib", "nics", "disk_mib", "image"}
-    validate.vm_spec(spec, everything)
-    started = request.power is Power.RUNNING
-    return Wish(
-        spec=spec,
-        given=everything,
-        state=DesiredState.STARTED if started else DesiredState.STOPPED,
-        on_node=core.node,
-        user_data=core.secrets.fingerprint(spec.user_data),
-        tenant=ctx.owner_of_new(),
-        barred=barred_for_new(ctx, spec),
-    )
-
-
-def _last(core: Core, outcome: Outcome) -> r.AdoptProgress:
-    record = core.state.vms.get(outcome.key)
-    return r.AdoptProgress(vm=None if record is None else views.vm(record, core.state))
+    async with scratch(core) as file:
+        root = file.fileno()
+        declared = (await copy(0, root)).value
+        # One right after the other: each copy sees to it that the domain stays off meanwhile.
+        for place, name in enumerate(volumes, 1):
+            async with cargo.volume(name) as fd:
+                await copy(place, fd)
+        return await core.images.import_fd(root, declared_format=declared, progress=progress)

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import os
 import tempfile
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -21,13 +21,17 @@ from blixard.images.reading import ExtentReader
 from blixard.images.verifying import Progress, Rehash
 from blixard.model import requests as r
 from blixard.model import vm_archive as archive
+from blixard.model.boot_state import BootState
+from blixard.model.command import HARDWARE_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
 from blixard.model.stored_spec import stored_spec
+from blixard.model.vm import Firmware
 from blixard.services.core import Core, Request
 from blixard.services.importing import Finished, watched
 from blixard.state.clones import OFF, why_not_cloned
+from blixard.vm import boot_state
 
 
 async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
@@ -54,7 +58,8 @@ async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r
                 else:
                     yield r.VmArchivePart(prepared_bytes=item[0])
         assert disk is not None, "what is watched ends with its result, or raises"
-        async with aclosing(_parts(core, record, file.fileno(), *disk)) as parts:
+        head = partial(_head, record, await _boot_state(core, record))
+        async with aclosing(_parts(core, head, file.fileno(), *disk)) as parts:
             async for part in parts:
                 yield part
 
@@ -103,12 +108,12 @@ async def _put_together(
 
 
 async def _parts(
-    core: Core, record: VmRecord, fd: int, format_: ImageFormat, sha256: str
+    core: Core, head: Callable[[int, str, str], bytes], fd: int, format_: ImageFormat, sha256: str
 ) -> AsyncGenerator[r.VmArchivePart, None]:
     """The archive itself; the last part has its SHA-256."""
     now_ms, size = core.now_ms(), os.fstat(fd).st_size
     name = next(name for name, of in archive.DISKS.items() if of is format_)
-    begin = _head(record, now_ms, name, sha256) + archive.header(name, size, now_ms)
+    begin = head(now_ms, name, sha256) + archive.header(name, size, now_ms)
     end = bytes(archive.padding(size)) + archive.END
     total, hashed = len(begin) + size + len(end), hashlib.sha256()
     hashed.update(begin)
@@ -125,7 +130,22 @@ async def _parts(
     yield r.VmArchivePart(data=end, total_bytes=total, sha256=hashed.hexdigest())
 
 
-def _head(record: VmRecord, now_ms: int, disk_name: str, disk_sha256: str) -> bytes:
+async def _boot_state(core: Core, record: VmRecord) -> BootState:
+    """Empty while members of an older version, which could not import it, are in the cluster."""
+    spec = record.spec
+    if core.state.level < HARDWARE_LEVEL:
+        return BootState()
+    file = core.files.vm(record.uuid).variables(secure_boot=spec.secure_boot)
+    uefi = spec.firmware is Firmware.UEFI
+    return BootState(
+        variables=await in_thread(partial(boot_state.read, file)) if uefi else b"",
+        tpm=await core.adopting().tpm_of(record.uuid) if spec.tpm else b"",
+    )
+
+
+def _head(
+    record: VmRecord, state: BootState, now_ms: int, disk_name: str, disk_sha256: str
+) -> bytes:
     # Addresses are of this cluster. The rest is as an older version reads it, where it says nothing
     # newer.
     nics = tuple(replace(nic, address=msgspec.UNSET) for nic in record.spec.nics)
@@ -133,7 +153,11 @@ def _head(record: VmRecord, now_ms: int, disk_name: str, disk_sha256: str) -> by
         replace(record.spec, image="", user_data="", cdrom="", drivers="", nics=nics)
     )
     manifest = archive.Manifest(
-        kind=archive.KIND, version=archive.VERSION, spec=spec, created_at_ms=now_ms
+        kind=archive.KIND,
+        version=archive.VERSION,
+        spec=spec,
+        created_at_ms=now_ms,
+        boot_state=msgspec.UNSET if state == BootState() else state,
     )
     text = msgspec.json.format(msgspec.json.encode(manifest), indent=2) + b"\n"
     sums = archive.sums_text(hashlib.sha256(text).hexdigest(), disk_name, disk_sha256)

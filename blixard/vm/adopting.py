@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+from blixard.machines.machine import Machine
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
@@ -34,14 +35,29 @@ class Adopting(Protocol):
         """
         ...
 
+    async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
+        """A foreign domain that can be adopted now, with the sizes of its disks.
+
+        Raises NOT_FOUND and FAILED_PRECONDITION as export_foreign.
+        """
+        ...
+
+    async def tpm_of(self, uuid: str) -> bytes:
+        """What the TPM of a domain that is off keeps, whoever's it is; empty where it has none."""
+        ...
+
     async def export_foreign(
         self,
         name: str,
         fd: int,
         proceed: Callable[[int, int], Awaitable[bool]],
         left: Left = nothing_left,
+        *,
+        disk: int = 0,
     ) -> ImageFormat | None:
-        """Write the whole disk of a foreign domain to an empty file; as Backend.export_disk.
+        """Write a whole disk of a foreign domain to an empty file; as Backend.export_disk.
+
+        `disk` is its place among the domain's; any but the first is written as qcow2.
 
         Raises NOT_FOUND for a domain that is not there, or is ours; FAILED_PRECONDITION with the
         problem of one that cannot be adopted; CONFLICT if its disk was written meanwhile.

@@ -36,6 +36,7 @@ async def flatten(
     proceed: Proceed,
     format_: str = "qcow2",
     own: bool = False,
+    to: str = "qcow2",
 ) -> bool:
     """Write a qcow2 image that stands alone to an empty file; False where told to stop.
 
@@ -47,6 +48,7 @@ async def flatten(
     :param size_bytes: what there is to do at most, as `proceed` is told it.
     :param own: the disk is this node's: it is lent to the sandbox's user. A foreign domain's is
         not, since a crash would leave it with another owner: then the limits alone hold.
+    :param to: the format to write in place of qcow2.
     :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full; FAILED_PRECONDITION with
         what qemu-img says, or where a file of the chain cannot be opened.
     """
@@ -54,7 +56,7 @@ async def flatten(
     async with AsyncExitStack() as stack:
         fds, image = await _chain(stack, source, format_, sandbox)
         await stack.enter_async_context(_given(fd, sandbox))
-        words = ("convert", "-q", "-O", "qcow2", f"json:{json.dumps(image)}", fd_path(fd))
+        words = ("convert", "-q", "-O", to, f"json:{json.dumps(image)}", fd_path(fd))
         limits = Limits(
             wall_seconds=_SECONDS,
             cpu_seconds=_SECONDS,

@@ -23,6 +23,8 @@ OLDER = {
     r.ApplyVmImageRequest: IMPORTS | {"placing", "placing_mask"},
     r.FetchVmImageRequest: IMPORTS | {"username", "password", "headers"},
     r.UploadVmImageRequest: IMPORTS | {"resumable", "offset_bytes", "offset_sha256"},
+    r.ImportVmRequest: {"tenant", "networks", "dry_run"},
+    r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
     r.JoinClusterRequest: {"shows"},
     r.RenewCertificateRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},

@@ -27,6 +27,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, QuotaRecord
 from blixard.model.image import ImageRules, Placing, SourceFile
+from blixard.model.hardware import GuestOs
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.operation import (
     MigrationWay,
@@ -98,6 +99,7 @@ async def carry_out(node: InProcessNode) -> None:
     await moves(node)
     await full_nodes(node)
     await groups(node)
+    await hardware(node)
     await drains(node)
     await membership(node)
 
@@ -336,6 +338,17 @@ async def groups(node: InProcessNode) -> None:
         await node.propose(body)
     await node.apply("apart1", state=DesiredState.ABSENT, force=True)
     await node.wait("apart1", WaitCondition.ABSENT)
+
+
+async def hardware(node: InProcessNode) -> None:
+    """A VM with all that Windows needs, which gets a second disc and no snapshot."""
+    await node.apply("desk1", image="tiny", os=GuestOs.WINDOWS_11, memory_mib=64, on_node="n1")
+    await node.wait("desk1", WaitCondition.DEFINED)
+    await node.apply("desk1", drivers="tiny")
+    vm = node.vm("desk1")
+    await node.propose(c.CreateVmSnapshot(uuid=vm.uuid, expect_revision=vm.revision, name="one"))
+    await node.apply("desk1", state=DesiredState.ABSENT, force=True)
+    await node.wait("desk1", WaitCondition.ABSENT)
 
 
 async def drains(node: InProcessNode) -> None:

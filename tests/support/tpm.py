@@ -1,4 +1,4 @@
-"""Shell lines with which the test guest keeps a word in its TPM 2.0, and reads it again.
+"""A word kept in a TPM 2.0, and read again: commands, and shell lines for the test guest.
 
 The commands are those of the TPM 2.0 Library, part 3, section 31, with the owner's empty password.
 """
@@ -13,9 +13,12 @@ _PASSWORD = struct.pack(">IIHBH", 9, 0x40000009, 0, 0, 0)
 _DEFINE, _WRITE, _READ = 0x12A, 0x137, 0x14E
 
 
-def _asking(code: int, handles: tuple[int, ...], parameters: bytes) -> str:
+def _command(code: int, handles: tuple[int, ...], parameters: bytes) -> bytes:
     body = struct.pack(f">{len(handles)}I", *handles) + _PASSWORD + parameters
-    command = struct.pack(">HII", 0x8002, 10 + len(body), code) + body
+    return struct.pack(">HII", 0x8002, 10 + len(body), code) + body
+
+
+def _asking(command: bytes) -> str:
     text = "".join(f"\\{byte:03o}" for byte in command)
     return (
         f"printf '{text}' >/run/ask; "
@@ -23,13 +26,19 @@ def _asking(code: int, handles: tuple[int, ...], parameters: bytes) -> str:
     )
 
 
-def keeping(word: bytes) -> str:
-    """Stores a word of eight bytes."""
+def commands_keeping(word: bytes) -> tuple[bytes, bytes]:
+    """Those that store a word of eight bytes."""
     public = struct.pack(">IHIHH", _INDEX, 0x000B, 0x00020002, 0, WORD_BYTES)
-    define = _asking(_DEFINE, (_OWNER,), struct.pack(">HH", 0, len(public)) + public)
-    write = _asking(_WRITE, (_OWNER, _INDEX), struct.pack(">H8sH", WORD_BYTES, word, 0))
-    return f"{define}; {write}"
+    return (
+        _command(_DEFINE, (_OWNER,), struct.pack(">HH", 0, len(public)) + public),
+        _command(_WRITE, (_OWNER, _INDEX), struct.pack(">H8sH", WORD_BYTES, word, 0)),
+    )
 
 
-READING = _asking(_READ, (_OWNER, _INDEX), struct.pack(">HH", WORD_BYTES, 0))
+def keeping(word: bytes) -> str:
+    """The line that stores it."""
+    return "; ".join(map(_asking, commands_keeping(word)))
+
+
+READING = _asking(_command(_READ, (_OWNER, _INDEX), struct.pack(">HH", WORD_BYTES, 0)))
 """Prints the TPM's answer, which has the word."""

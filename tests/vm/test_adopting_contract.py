@@ -147,7 +147,7 @@ PROBLEMS: dict[str, tuple[Callable[[Path], dict[str, str]], str]] = {
     "no disk": (lambda root: {"disks": ""}, "it has 0 disks"),
     "two disks": (
         lambda root: {"disks": disk_xml(root / "a.img", "vda") + disk_xml(root / "b.img", "vdb")},
-        "it has 2 disks",
+        "",
     ),
     "a disk that is no file": (
         lambda root: {

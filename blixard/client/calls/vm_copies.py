@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -13,7 +12,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.client.calls.base import Calls
 from blixard.client.calls.vms import vm_of
 from blixard.client.download import FileTarget
-from blixard.client.upload import FileBody, Progress
+from blixard.client.upload import Progress
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
@@ -85,12 +84,30 @@ class VmCopyCalls(Calls):
         hostname: str = "",
         progress: Progress | None = None,
         tenant: str = "",
+        networks: Sequence[str] = (),
+        directories: Sequence[str | os.PathLike[str]] = (),
+        files: Mapping[str, str | os.PathLike[str]] | None = None,
+        dry_run: bool = False,
     ) -> Vm:
-        """Create a VM from a local archive; what is given replaces what that says.
+        """Create a VM from a local file; what is given replaces what that says.
+
+        The file is an archive of `export_vm`, an OVA, or a description: an OVF, a configuration of
+        Proxmox or a libvirt domain's XML. A description's files lie beside it or in `directories`,
+        or `files` names them by their labels. `networks` are those of its cards: one for each, or
+        one for all. What differs from the machine comes as warnings; with `dry_run` nothing is
+        made, and the VM is as it would be.
 
         :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read.
         """
-        body = await asyncio.to_thread(FileBody, Path(path), progress)
+        from blixard.client.machine_body import body_of  # noqa: PLC0415 - XML slows every start
+
+        body = await body_of(
+            Path(path),
+            directories=[Path(one) for one in directories],
+            files={label: Path(one) for label, one in (files or {}).items()},
+            dry_run=dry_run,
+            progress=progress,
+        )
         request = r.ImportVmRequest(
             name=name,
             power=power,
@@ -99,6 +116,8 @@ class VmCopyCalls(Calls):
             disk_mib=disk_mib,
             hostname=hostname,
             tenant=tenant,
+            networks=tuple(networks),
+            dry_run=dry_run,
         )
         return vm_of(await self._send(request, r.VmReply, body))
 
@@ -112,7 +131,7 @@ class VmCopyCalls(Calls):
         request = r.DiscardForeignDomainRequest(domain=domain)
         await self._ask(request, r.DiscardForeignDomainReply)
 
-    def adopt_vm(
+    async def adopt_vm(
         self,
         domain: str,
         spec: VmSpec,
@@ -120,12 +139,28 @@ class VmCopyCalls(Calls):
         update_mask: Sequence[str] = (),
         power: Power | None = None,
         tenant: str = "",
+        networks: Sequence[str] = (),
+        dry_run: bool = False,
     ) -> AsyncGenerator[r.AdoptProgress, None]:
-        """Create a VM from a foreign domain, with a copy of its disk; the last item has the VM.
+        """Create a VM from a foreign domain, with copies of its disks; the last item has the VM.
 
-        `spec` has the VM's name and what is to differ from the domain.
+        `spec` has the VM's name and what is to differ from the domain. `networks`, `dry_run` and
+        the warnings are as for `import_vm`.
         """
+        if dry_run or networks:  # over gRPC an older daemon would not see them, and go ahead
+            listed = await self.foreign_domains()
+            if any(one.name == domain and not (one.problem or one.disk_paths) for one in listed):
+                message = "this daemon knows neither dry_run nor networks: upgrade it first"
+                raise BlixardError(Code.UNSUPPORTED, message)
         request = r.AdoptVmRequest(
-            domain=domain, spec=spec, update_mask=tuple(update_mask), power=power, tenant=tenant
+            domain=domain,
+            spec=spec,
+            update_mask=tuple(update_mask),
+            power=power,
+            tenant=tenant,
+            networks=tuple(networks),
+            dry_run=dry_run,
         )
-        return self._items(request, r.AdoptProgress)
+        async with aclosing(self._items(request, r.AdoptProgress)) as items:
+            async for item in items:
+                yield item

@@ -36,7 +36,12 @@ class VmArchivePart(Value, frozen=True):
 
 
 class ImportVmRequest(Value, frozen=True):
-    """What is given replaces what the archive says; 0 and the empty text keep that."""
+    """What is given replaces what the archive says; 0 and the empty text keep that.
+
+    `networks` are those of its cards: one for each, or one for all. `dry_run` makes nothing, and
+    needs the archive only up to its first disk. What differs from another hypervisor's machine is
+    in the reply's warnings.
+    """
 
     name: str = ""
     power: Power | None = None
@@ -45,6 +50,8 @@ class ImportVmRequest(Value, frozen=True):
     disk_mib: int = 0
     hostname: str = ""
     tenant: str = ""
+    networks: tuple[str, ...] = ()
+    dry_run: bool = False
 
 
 class ListForeignDomainsRequest(Value, frozen=True):
@@ -66,13 +73,18 @@ class DiscardForeignDomainReply(Value, frozen=True):
 
 
 class AdoptVmRequest(Value, frozen=True):
-    """`domain` is its name on the node, `spec.name` the VM's; else as CloneVmRequest."""
+    """`domain` is its name on the node, `spec.name` the VM's; else as CloneVmRequest.
+
+    `networks` and `dry_run` are as in ImportVmRequest.
+    """
 
     domain: str = ""
     spec: VmSpec = VmSpec()
     update_mask: tuple[str, ...] = ()
     power: Power | None = None
     tenant: str = ""
+    networks: tuple[str, ...] = ()
+    dry_run: bool = False
 
 
 class AdoptProgress(Value, frozen=True):

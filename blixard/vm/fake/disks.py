@@ -7,8 +7,10 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.machines.machine import Card, Machine, Part
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
+from blixard.vm import boot_state
 from blixard.vm.adopting import Left, adoptable, nothing_left
 from blixard.vm.backend import ON, Domain, Proceed
 from blixard.vm.check import check_domain, check_path, check_size, check_uuid
@@ -17,6 +19,7 @@ from blixard.vm.fake import volumes as fake_volumes
 from blixard.vm.fake.domains import FakeDomains
 from blixard.vm.fake.overlay import is_placeholder, write_all, write_placeholder
 from blixard.vm.fake.store import Record
+from blixard.vm.layout import VmFiles
 from blixard.vm.volume_files import remove_volume
 
 
@@ -29,6 +32,7 @@ def _left_over(record: Record) -> ForeignDomain:
         memory_mib=domain.memory_mib,
         macs=tuple(nic.mac for nic in domain.nics),
         disk_path=domain.overlay.path,
+        disk_paths=(domain.overlay.path,),
         problem="it is on: shut it down first" if record.state in ON else "",
         left_over=True,
     )
@@ -80,16 +84,33 @@ class FakeDisks(FakeDomains):
         records = self._records.values()
         return [one for one in records if left(one.domain.uuid, one.domain.directory)]
 
+    async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
+        domain = adoptable(await self.foreign(left), name)
+        paths = domain.disk_paths or (domain.disk_path,)
+        return domain, Machine(
+            name=name,
+            vcpus=domain.vcpus,
+            memory_mib=domain.memory_mib,
+            disks=tuple(Part(Path(path).name, path, bus="virtio") for path in paths),
+            cards=tuple(Card(mac=mac) for mac in domain.macs),
+        )
+
+    async def tpm_of(self, uuid: str) -> bytes:
+        """Its guests store nothing: a TPM keeps what it came with."""
+        record = self._records.get(uuid)
+        file = None if record is None else VmFiles(Path(record.domain.directory)).tpm_state
+        return await asyncio.to_thread(boot_state.read, file)
+
     async def export_foreign(
-        self, name: str, fd: int, proceed: Proceed, left: Left = nothing_left
+        self, name: str, fd: int, proceed: Proceed, left: Left = nothing_left, *, disk: int = 0
     ) -> ImageFormat | None:
         self._enter("export_foreign")
-        disk = Path(adoptable(await self.foreign(left), name).disk_path)
-        content = await asyncio.to_thread(disk.read_bytes)
+        _, machine = await self.describe(name, left)
+        content = await asyncio.to_thread(Path(machine.disks[disk].file).read_bytes)
         if not await proceed(0, len(content)):
             return None
         await asyncio.to_thread(write_all, fd, content)
-        return ImageFormat.RAW
+        return ImageFormat.QCOW2 if disk else ImageFormat.RAW
 
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
         record = self._record(uuid)

@@ -6,9 +6,11 @@ import re
 from pathlib import Path
 
 from blixard.model.errors import BlixardError, Code
+from blixard.vm import volume_files
 from blixard.vm.backend import Domain
 from blixard.vm.files import make_directory, translate_os_error, write_private
 
+_HEAD_BYTES = 64
 _TEXT = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
 
 
@@ -25,11 +27,15 @@ def create_volume(path: Path, size_bytes: int) -> None:
 def volume_size(path: Path) -> int | None:
     """What the file stands for; None if there is none."""
     try:
-        found = _TEXT.fullmatch(path.read_text(errors="replace"))
+        with path.open("rb") as file:
+            head = file.read(_HEAD_BYTES)
     except FileNotFoundError:
         return None
     except OSError as error:
         raise translate_os_error(error, f"reading the volume {path}") from error
+    if head.startswith(b"QFI"):  # it came with an imported VM
+        return volume_files.volume_size(path)
+    found = _TEXT.fullmatch(head.decode(errors="replace"))
     if found is None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{path} is damaged or not a volume of ours")
     return int(found[1])

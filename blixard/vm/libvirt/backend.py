@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from blixard.machines.machine import Machine
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
@@ -268,15 +269,26 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
         look = partial(foreign.foreign, owner=self._owner, left=left)
         return await self._guests.call("list foreign domains", look)
 
+    async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
+        look = partial(foreign.describe, name=name, owner=self._owner, left=left)
+        return await self._guests.call(f"look at domain {name}", look)
+
+    async def tpm_of(self, uuid: str) -> bytes:
+        file = tpm_state.file_of(check_uuid(uuid), self.tpm_states)
+        return await asyncio.to_thread(boot_state.read, file)
+
     async def export_foreign(
-        self, name: str, fd: int, proceed: Proceed, left: Left = nothing_left
+        self, name: str, fd: int, proceed: Proceed, left: Left = nothing_left, *, disk: int = 0
     ) -> ImageFormat | None:
-        find = partial(foreign.source, name=name, owner=self._owner, left=left)
-        disk = await self._guests.call(f"look at domain {name}", find)
-        before = await asyncio.to_thread(disk.path.stat)
-        whole = await flatten(disk.path, disk.size_bytes, fd, proceed=proceed, format_=disk.format)
+        _, machine = await self.describe(name, left)
+        if disk >= len(machine.disks):
+            raise BlixardError(Code.CONFLICT, f"domain {name} has lost a disk while it was read")
+        part = machine.disks[disk]
+        path = Path(part.file)
+        before = await asyncio.to_thread(path.stat)
+        whole = await flatten(path, part.size_bytes, fd, proceed=proceed, format_=part.format)
         if whole:
-            await asyncio.to_thread(foreign.unchanged_since, disk.path, before)
+            await asyncio.to_thread(foreign.unchanged_since, path, before)
         return ImageFormat.QCOW2 if whole else None
 
     async def rename(self, uuid: str, name: str) -> None:

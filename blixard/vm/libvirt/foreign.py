@@ -7,16 +7,24 @@ libvirtError. Source of the elements: https://libvirt.org/formatdomain.html
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
-from xml.etree.ElementTree import Element, fromstring
+from typing import Any
+from xml.etree.ElementTree import Element
 
 import libvirt
+from msgspec.structs import replace
 
+from blixard.machines import libvirt_domain
+from blixard.machines.machine import Machine, Part
+from blixard.machines.text import tree
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.vm.adopting import Left, adoptable, discardable, nothing_left
+from blixard.vm.check import DISKS_MAX
+from blixard.vm.hidden import why_missing
 from blixard.vm.libvirt.definitions import is_held_up, mark_of
+from blixard.vm.libvirt.disks_xml import target
 from blixard.vm.libvirt.domain_xml import root_disk_path
 from blixard.vm.libvirt.domains import UNDEFINE_ALL, clear_volumes
 from blixard.vm.libvirt.errors import is_no_domain
@@ -24,15 +32,7 @@ from blixard.vm.overlay import read_header
 
 CHAIN_MAX = 64
 _FORMATS = ("raw", "qcow2")
-_KIB = {"b": 1 / 1024, "KiB": 1, "k": 1, "MiB": 1024, "M": 1024, "GiB": 1024**2, "G": 1024**2}
-
-
-class Source(NamedTuple):
-    """A disk to copy: its file, the format that the definition states, and its virtual size."""
-
-    path: Path
-    format: str
-    size_bytes: int
+_BY_IMPORT = "give the output of virsh dumpxml to blixard vm import, which reads"
 
 
 def foreign(connect: Any, /, *, owner: str, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
@@ -58,14 +58,19 @@ def discard(connect: Any, /, *, name: str, owner: str, left: Left) -> str:
     return mark.directory
 
 
-def source(connect: Any, /, *, name: str, owner: str, left: Left = nothing_left) -> Source:
-    """The disk of a domain that can be adopted now; raises as `adoptable`."""
+def describe(
+    connect: Any, /, *, name: str, owner: str, left: Left = nothing_left
+) -> tuple[ForeignDomain, Machine]:
+    """A domain that can be adopted now; raises as `adoptable`."""
     domain = adoptable(foreign(connect, owner=owner, left=left), name)
-    root = _parse(connect.lookupByName(name))
-    path = Path(domain.disk_path)
-    format_ = next(_disk_format(disk) for disk in _disks(root) if _path(disk) == domain.disk_path)
-    header = read_header(path) if format_ == "qcow2" else None
-    return Source(path, format_, path.stat().st_size if header is None else header.size_bytes)
+    machine = libvirt_domain.read(_parse(connect.lookupByName(name), left_over=domain.left_over))
+    return domain, replace(machine, disks=tuple(map(_measured, machine.disks)))
+
+
+def _measured(disk: Part) -> Part:
+    path = Path(disk.file)
+    header = read_header(path) if disk.format == "qcow2" else None
+    return replace(disk, size_bytes=path.stat().st_size if header is None else header.size_bytes)
 
 
 def _foreign(domain: Any, owner: str, left: Left) -> ForeignDomain | None:
@@ -76,24 +81,24 @@ def _foreign(domain: Any, owner: str, left: Left) -> ForeignDomain | None:
             return None
         if is_held_up(domain):
             return _hanging(domain, left_over=left_over)
-        root = _parse(domain)
+        root = _parse(domain, left_over=left_over)
         state = _state_problem(domain)
     except libvirt.libvirtError as error:
         if is_no_domain(error):
             return None
         raise
-    disks = _disks(root)
-    if left_over:  # its volumes are files of their own, and are told as such
-        disks = [disk for disk in disks if _path(disk) == root_disk_path(root)]
+    disks = libvirt_domain.hard_disks(root)
+    paths = tuple(map(_path, disks))
     marked = "" if mark is None or left_over else "it belongs to another Blixard node"
     return ForeignDomain(
         name=domain.name(),
         uuid=domain.UUIDString(),
         vcpus=int(root.findtext("vcpu", "1")),
-        memory_mib=_memory_mib(root),
+        memory_mib=libvirt_domain.memory_mib(root),
         macs=tuple(mac.get("address", "") for mac in root.iterfind("devices/interface/mac")),
-        disk_path=_path(disks[0]) if len(disks) == 1 else "",
-        problem=marked or platform_problem(root) or _disk_problem(disks) or state,
+        disk_path=paths[0] if paths else "",
+        disk_paths=paths,
+        problem=marked or platform_problem(root) or _disks_problem(disks) or state,
         left_over=left_over,
     )
 
@@ -113,9 +118,29 @@ def _hanging(domain: Any, *, left_over: bool) -> ForeignDomain:
     )
 
 
-def _parse(domain: Any) -> Element:
-    # S314 warns of hostile XML; this is libvirtd's answer, and libvirtd is root here.
-    return fromstring(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))  # noqa: S314
+def _parse(domain: Any, *, left_over: bool) -> Element:
+    """Its definition, with the volumes of libvirt's pools as the files that they are.
+
+    :param left_over: then without volumes of ours, which are told as such, and without its seed.
+    """
+    root = tree(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    for devices in root.iterfind("devices"):
+        for disk in devices.findall("disk"):
+            if left_over and _path(disk) != root_disk_path(root):
+                devices.remove(disk)
+            elif disk.get("type") == "volume":
+                _resolve(domain.connect(), disk)
+    return root
+
+
+def _resolve(connect: Any, disk: Element) -> None:
+    for source in disk.iterfind("source"):
+        with suppress(libvirt.libvirtError):  # its pool is not there: then it is told as no file
+            pool = connect.storagePoolLookupByName(source.get("pool", ""))
+            volume = pool.storageVolLookupByName(source.get("volume", ""))
+            if volume.info()[0] == libvirt.VIR_STORAGE_VOL_FILE:
+                source.set("file", volume.path())
+                disk.set("type", "file")
 
 
 def _state_problem(domain: Any) -> str:
@@ -124,29 +149,11 @@ def _state_problem(domain: Any) -> str:
     return "it has a saved state: start it and shut it down" if domain.hasManagedSaveImage() else ""
 
 
-def _memory_mib(root: Element) -> int:
-    memory = root.find("memory")
-    if memory is None:
-        return 0
-    return int(int(memory.text or 0) * _KIB.get(memory.get("unit", "KiB"), 1)) // 1024
-
-
 def platform_problem(root: Element) -> str:
     """Why a machine such as a definition describes is none that can be had here; '' if it is."""
-    system = root.find("os/type")
-    architecture = "" if system is None else system.get("arch", "")
-    if root.get("type") not in {"kvm", "qemu"} or architecture != "x86_64":
-        return f"it is no x86-64 machine of QEMU ({root.get('type')}, {architecture})"
-    efi = root.find("os/loader[@type='pflash']")
-    if efi is not None or root.find("os[@firmware='efi']") is not None:
-        return "it boots by UEFI; VMs here boot by BIOS"
+    if problem := libvirt_domain.platform_problem(root):
+        return problem
     return "it has devices of the host" if root.find("devices/hostdev") is not None else ""
-
-
-def _disks(root: Element) -> list[Element]:
-    """Hard disks; a CD-ROM or a floppy drive does not come along."""
-    disks = root.iterfind("devices/disk")
-    return [disk for disk in disks if disk.get("device", "disk") not in {"cdrom", "floppy"}]
 
 
 def _path(disk: Element) -> str:
@@ -159,15 +166,21 @@ def _disk_format(disk: Element) -> str:
     return "" if driver is None else driver.get("type", "")
 
 
-def _disk_problem(disks: list[Element]) -> str:
-    if len(disks) != 1:
-        return f"it has {len(disks)} disks; one can be taken over"
-    (disk,) = disks
+def _disks_problem(disks: list[Element]) -> str:
+    if not 1 <= len(disks) <= DISKS_MAX + 1:
+        return f"it has {len(disks)} disks; 1 to {DISKS_MAX + 1} can be taken over"
+    return next(filter(None, map(_disk_problem, disks)), "")
+
+
+def _disk_problem(disk: Element) -> str:
     path, format_ = _path(disk), _disk_format(disk)
     if disk.get("type") != "file" or not path:
-        return "its disk is no file"
+        return f"its disk {target(disk)} is no file: {_BY_IMPORT} block devices too"
     if format_ not in _FORMATS:
-        return f"its disk's format is {format_ or 'not stated'}; raw and qcow2 can be taken over"
+        return (
+            f"its disk's format is {format_ or 'not stated'}; raw and qcow2 can be taken over: "
+            f"{_BY_IMPORT} vmdk, vdi, vhd and vhdx too"
+        )
     if disk.find("source/slices") is not None or disk.find(".//encryption") is not None:
         return "its disk is encrypted, or a slice of a file"
     try:
@@ -184,7 +197,7 @@ def _chain_problem(path: Path, format_: str) -> str:
     """
     for _ in range(CHAIN_MAX):
         if not path.is_file():
-            return f"its disk {path} is not there"
+            return f"its disk {path} {why_missing(path)}"
         header = read_header(path) if format_ == "qcow2" else None
         if header is None or not header.backing_path:
             return ""

@@ -18,7 +18,7 @@ Q35 = "<type arch='x86_64' machine='q35'>hvm</type>"
     [
         ("qemu", Q35, "", ""),
         ("kvm", Q35 + "<loader type='rom'>/x</loader>", "<disk/>", ""),
-        ("kvm", Q35 + "<loader readonly='yes' type='pflash'>/x</loader>", "", "UEFI"),
+        ("kvm", Q35 + "<loader readonly='yes' type='pflash'>/x</loader>", "", ""),
         ("kvm", "<type arch='aarch64'>hvm</type>", "", "aarch64"),
         ("lxc", "<type arch='x86_64'>exe</type>", "", "lxc"),
         ("xen", "<type>linux</type>", "", "xen"),
@@ -30,8 +30,3 @@ def test_platforms(kind: str, system: str, devices: str, says: str) -> None:
     xml = f"<domain type='{kind}'><os>{system}</os><devices>{devices}</devices></domain>"
     problem = platform_problem(fromstring(xml))
     assert says in problem and bool(says) is bool(problem)
-
-
-def test_firmware_that_libvirt_chooses() -> None:
-    xml = f"<domain type='kvm'><os firmware='efi'>{Q35}</os></domain>"
-    assert "UEFI" in platform_problem(fromstring(xml))

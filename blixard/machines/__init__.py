@@ -1,0 +1,1 @@
+"""Machines of other hypervisors: their descriptions read, and fitted to a VM's spec. Pure."""

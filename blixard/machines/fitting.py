@@ -1,0 +1,156 @@
+"""From a machine to the spec of a VM that is as much like it as can be, and what differs."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Container, Iterator, Sequence
+
+from blixard.machines.machine import Card, Machine, Part
+from blixard.model import hardware, validate
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, invalid
+from blixard.model.hardware import DiskBus, NicModel
+from blixard.model.vm import DiskSpec, Firmware, Graphics, NicSpec, VmSpec
+from blixard.model.vm_fields import BY_NAME
+from blixard.model.volume import MIB
+
+SAID = frozenset({"vcpus", "memory_mib", "nics", "disks", "firmware", "graphics", *hardware.FIELDS})
+"""The fields that a machine decides even where they are empty: its os sets none of them."""
+
+_NAME_MAX = BY_NAME["name"].maximum
+_BUSES = {bus.value: bus for bus in DiskBus}
+_MODELS = {model.value: model for model in NicModel}
+
+
+def name_for(machine: Machine) -> str:
+    """Its name as a VM can have it. :raises BlixardError: INVALID_ARGUMENT where none is left."""
+    letters = unicodedata.normalize("NFKD", machine.name[:1000].casefold())
+    plain = "".join(char for char in letters if not unicodedata.combining(char))
+    name = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")[:_NAME_MAX].rstrip("-")
+    if not name:
+        raise invalid("name", "missing: the description has no name that a VM can have")
+    return name
+
+
+def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
+    """The VM, without its image. Disks after the first are volumes, of the sizes that are said.
+
+    :param taken: MACs that other VMs have.
+    """
+    model = machine.cards[0].model if machine.cards else NicModel.VIRTIO
+    macs = [_mac(card) for card in machine.cards]
+    # Every system has drivers for SATA and e1000.
+    bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
+    return VmSpec(
+        name=name,
+        description=_line(machine.description),
+        vcpus=machine.vcpus,
+        memory_mib=machine.memory_mib,
+        nics=tuple(
+            NicSpec(mac="" if mac in taken or mac in macs[:place] else mac)
+            for place, mac in enumerate(macs)
+        ),
+        disks=tuple(
+            _volume(part, f"disk{place}-{name}", bus)
+            for place, part in enumerate(machine.disks[1:], 2)
+        ),
+        firmware=machine.firmware,
+        graphics=Graphics.VNC if machine.screen else Graphics.NONE,
+        os=machine.os,
+        disk_bus=bus,
+        nic_model=_MODELS.get(model, NicModel.E1000),
+        clock=machine.clock,
+        tpm=machine.tpm,
+        secure_boot=machine.secure_boot,
+        hyperv=machine.hyperv,
+    )
+
+
+def on_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSpec, ...]:
+    """The cards on these networks, one for each or one for all; as they are without any.
+
+    :raises BlixardError: INVALID_ARGUMENT for another number.
+    """
+    if not networks:
+        return tuple(nics)
+    if not nics or len(networks) not in {1, len(nics)}:
+        raise invalid(
+            "networks",
+            f"{len(networks)} are given, and the machine's network cards are {len(nics)}: give one "
+            "for each, or one for all",
+        )
+    each = networks if len(networks) > 1 else [networks[0]] * len(nics)
+    return tuple(NicSpec(network, nic.mac) for nic, network in zip(nics, each, strict=True))
+
+
+def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, ...]:
+    """What the guest finds otherwise in a VM of that spec, a sentence each.
+
+    :param state: what came along of its firmware's variables and its TPM.
+    """
+    return (
+        *_of_boot(machine, spec, state),
+        *_of_disks(machine, spec),
+        *_of_cards(machine, spec),
+        *machine.differences,
+    )
+
+
+def _line(text: str) -> str:
+    line = " ".join("".join(char if char.isprintable() else " " for char in text).split())
+    return line.encode()[: BY_NAME["description"].maximum].decode(errors="ignore")
+
+
+def _mac(card: Card) -> str:
+    """As it is written here; empty where the card cannot keep it."""
+    mac = card.mac.lower().replace("-", ":")
+    try:
+        validate.mac(mac)
+    except BlixardError:
+        return ""
+    return mac
+
+
+def _volume(part: Part, name: str, bus: DiskBus) -> DiskSpec:
+    return DiskSpec(
+        volume=name[:_NAME_MAX].rstrip("-"),  # the number first: a guest sees 20 characters
+        size_mib=max(1, -(-part.size_bytes // MIB)),
+        read_only=part.read_only and bus is not DiskBus.SATA,
+    )
+
+
+def _of_boot(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
+    if machine.tpm and not (spec.tpm and state.tpm):
+        has = "the TPM is a new, empty one" if spec.tpm else "there is no TPM"
+        yield f"{has}: a guest with BitLocker asks for its recovery key"
+    elif machine.tpm:
+        yield "the TPM has its keys, but measures another machine: BitLocker may ask for recovery"
+    if machine.firmware is Firmware.UEFI and not state.variables:
+        yield (
+            "the firmware begins with new variables, without boot entries: it starts Windows or "
+            "EFI/BOOT/BOOTX64.EFI, and offers a menu on the screen for other loaders"
+        )
+    if machine.hyperv:
+        yield "the machine has another UUID: Windows may ask to be activated again"
+
+
+def _of_disks(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    for part in machine.disks:
+        if part.bus != spec.disk_bus:
+            yield f"disk {part.label} is on {spec.disk_bus}, not {part.bus}"
+    for part, disk in zip(machine.disks[1:], spec.disks, strict=False):
+        writable = ", which can be written" if part.read_only and not disk.read_only else ""
+        yield f"disk {part.label} is the volume {disk.volume}{writable}"
+
+
+def _of_cards(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    for place, (card, nic) in enumerate(zip(machine.cards, spec.nics, strict=False), 1):
+        if card.network or nic.network != NicSpec().network:
+            yield f"card {place} is on network {nic.network}; it was on {card.network or 'user'}"
+        if card.model != spec.nic_model:
+            yield f"card {place} has the model {spec.nic_model}, not {card.model}"
+        if not nic.mac or nic.mac != _mac(card):
+            yield f"card {place} has a new MAC address"
+    for place in range(len(spec.nics), len(machine.cards)):
+        yield f"card {place + 1} does not come along"

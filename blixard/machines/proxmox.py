@@ -1,0 +1,199 @@
+"""A VM of Proxmox VE: /etc/pve/qemu-server/ID.conf, as qm.conf(5) describes it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from urllib.parse import unquote
+
+from blixard.machines.machine import (
+    OTHER_CHIPSET,
+    Card,
+    Machine,
+    Part,
+    disc_left_out,
+    left_out,
+    number,
+    unreadable,
+    words,
+)
+from blixard.model.hardware import GuestClock, GuestOs
+from blixard.model.vm import Firmware
+
+Settings = Mapping[str, str]
+
+_LINE = re.compile(r"([a-z][a-z0-9_-]*)\s*:\s*(.*)", re.IGNORECASE)
+_DRIVE = re.compile(r"(ide|sata|scsi|virtio)(\d{1,2})")
+_CARD = re.compile(r"net(\d{1,2})")
+_MAC = re.compile(r"[0-9a-f]{2}([:-][0-9a-f]{2}){5}", re.IGNORECASE)
+_SIZE = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)([KMGT]?)")
+_BOOT_ORDER = ("ide", "scsi", "virtio", "sata")
+"""In which Proxmox looks for a disk to boot from, where nothing is said."""
+_YES = {"1", "yes", "on", "true"}
+_SYSTEMS = {"win11": GuestOs.WINDOWS_11, "win10": GuestOs.WINDOWS_10, "l26": GuestOs.LINUX}
+_LEFT_OUT = {
+    "hostpci": "the host's PCI device",
+    "usb": "the USB device",
+    "virtiofs": "the shared directory",
+    "audio": "the sound card",
+    "parallel": "the parallel port",
+    "unused": "the unused disk",
+    "args": "what was added to QEMU's command line by",
+    "hookscript": "the script in",
+    "ipconfig": "cloud-init's address in",
+}
+
+
+def read(text: str) -> Machine:
+    """:raises BlixardError: INVALID_ARGUMENT."""
+    settings, notes, snapshots = _settings(text)
+    _check(settings)
+    ostype = settings.get("ostype", "other")
+    windows = ostype.startswith("w")
+    local = settings.get("localtime", "1" if windows else "0") in _YES
+    uefi = settings.get("bios") == "ovmf"
+    variables = _options(settings.get("efidisk0", ""), "file")
+    most = _number(settings, "cores") * _number(settings, "sockets")
+    memory = _options(settings.get("memory", "512"), "current").get("current", "")
+    screen = _options(settings.get("vga", "std"), "type").get("type", "std")
+    return Machine(
+        name=settings.get("name", ""),
+        description=unquote(notes or settings.get("description", "")),
+        vcpus=_number(settings, "vcpus") if "vcpus" in settings else most,
+        memory_mib=number(memory, "memory"),
+        os=_SYSTEMS.get(ostype, GuestOs.OTHER),
+        firmware=Firmware.UEFI if uefi else Firmware.BIOS,
+        secure_boot=uefi and variables.get("pre-enrolled-keys") in _YES,
+        tpm="tpmstate0" in settings,
+        hyperv=windows,
+        clock=GuestClock.LOCAL if local else GuestClock.UTC,
+        screen=not screen.startswith(("none", "serial")),
+        disks=tuple(_part(settings, key) for key in _disks(settings)),
+        cards=tuple(_card(settings[key]) for key in _cards(settings)),
+        variables=_part(settings, "efidisk0") if uefi and "efidisk0" in settings else None,
+        tpm_state=_part(settings, "tpmstate0") if _has_tpm_2(settings) else None,
+        differences=tuple(_differences(settings, snapshots)),
+    )
+
+
+def _settings(text: str) -> tuple[Settings, str, list[str]]:
+    """What the VM is now, its notes, and the names of its snapshots, whose sections follow."""
+    settings: dict[str, str] = {}
+    notes: list[str] = []
+    lines = [line.strip() for line in text.splitlines()]
+    for place, line in enumerate(lines, 1):
+        if line.startswith("["):
+            break
+        if line.startswith("#"):
+            notes.append(line[1:])
+        elif line:
+            found = _LINE.fullmatch(line)
+            if found is None:
+                raise unreadable(
+                    f"line {place} is '{words(line[:40])}', not KEY: VALUE as in a configuration "
+                    "of Proxmox; an OVF or a domain's XML begins with <"
+                )
+            key = found[1].lower()
+            if settings.setdefault(key, found[2]) != found[2]:
+                raise unreadable(f"line {place} gives {words(key)} a second value: keep one")
+    sections = [line.strip("[]") for line in lines if line.startswith("[")]
+    snapshots = [one for one in sections if one != "PENDING" and not one.startswith("special:")]
+    return settings, " ".join(notes), snapshots
+
+
+def _check(settings: Settings) -> None:
+    if "rootfs" in settings:
+        raise unreadable("it is a container's; those of VMs are in /etc/pve/qemu-server")
+    if settings.get("arch", "x86_64") != "x86_64":
+        raise unreadable(f"it is no x86-64 machine ({words(settings['arch'])})")
+    if "vmstate" in settings:
+        raise unreadable(
+            "the VM is hibernated, so that its disks lack data: resume it, shut it down"
+        )
+
+
+def _options(value: str, first: str) -> dict[str, str]:
+    """``a,b=c`` by name; `first` is the name of what has none."""
+    pairs = (one.strip().partition("=") for one in value.split(",") if one.strip())
+    return dict((name, said) if equals else (first, name) for name, equals, said in pairs)
+
+
+def _number(settings: Settings, key: str) -> int:
+    return number(settings.get(key, "1"), key)
+
+
+def _volume(value: str) -> str:
+    options = _options(value, "file")
+    return options.get("file") or options.get("volume", "")
+
+
+def _is_disc(value: str) -> bool:
+    return _options(value, "file").get("media") == "cdrom" or "cloudinit" in _volume(value)
+
+
+def _disks(settings: Settings) -> list[str]:
+    """Their keys, in the order in which the VM tries to boot."""
+    order = _options(settings.get("boot", ""), "legacy").get("order", "").split(";")
+    order.append(settings.get("bootdisk", ""))
+    ranked = [
+        (order.index(key) if key in order else len(order), _BOOT_ORDER.index(m[1]), int(m[2]), key)
+        for key, value in settings.items()
+        if (m := _DRIVE.fullmatch(key)) and not _is_disc(value)
+    ]
+    return [key for *_, key in sorted(ranked)]
+
+
+def _part(settings: Settings, key: str) -> Part:
+    options, volume = _options(settings[key], "file"), _volume(settings[key])
+    file = volume if volume.startswith("/") else volume.partition(":")[2]
+    if not file:
+        raise unreadable(f"{key} is '{words(volume)}', not STORAGE:VOLUME")
+    suffix = file.rpartition(".")[2]
+    bus = key.rstrip("0123456789")
+    controller = settings.get("scsihw", "lsi")
+    size = _SIZE.fullmatch(options.get("size", ""))
+    return Part(
+        label=key,
+        file=file,
+        format=options.get("format") or (suffix if suffix in {"qcow2", "vmdk"} else "raw"),
+        size_bytes=int(float(size[1]) * 1024 ** " KMGT".index(size[2] or " ")) if size else 0,
+        bus=words(controller) if bus == "scsi" and not controller.startswith("virtio") else bus,
+        read_only=options.get("ro") in _YES,
+    )
+
+
+def _has_tpm_2(settings: Settings) -> bool:
+    return _options(settings.get("tpmstate0", ""), "file").get("version") == "v2.0"
+
+
+def _cards(settings: Settings) -> list[str]:
+    return sorted(filter(_CARD.fullmatch, settings), key=lambda key: int(key[3:]))
+
+
+def _card(value: str) -> Card:
+    options = _options(value, "model")
+    model, mac = options.get("model", ""), options.get("macaddr", "")
+    for name, said in options.items():
+        if name != "macaddr" and _MAC.fullmatch(said):
+            model, mac = name, said
+    bridge = f"bridge {options['bridge']}" if "bridge" in options else ""
+    vlan = f", VLAN {options['tag']}" if "tag" in options else ""
+    guarded = ", behind Proxmox's firewall" if options.get("firewall") in _YES else ""
+    model = "e1000" if model.startswith("e1000-") else model
+    return Card(mac=mac, model=words(model), network=words(bridge + vlan + guarded))
+
+
+def _differences(settings: Settings, snapshots: list[str]) -> Iterator[str]:
+    if "q35" not in settings.get("machine", ""):
+        yield OTHER_CHIPSET
+    elif settings.get("ostype") == "l26" and _cards(settings):
+        yield "network cards have other places, so that Linux names them anew: enp1s0, enp2s0"
+    for key, value in settings.items():
+        if (what := _LEFT_OUT.get(key.rstrip("0123456789"))) is not None:
+            yield left_out(f"{what} {key}")
+        elif _DRIVE.fullmatch(key) and "cloudinit" in _volume(value):
+            yield f"{left_out(f'the cloud-init drive {key}')}: give the VM user_data"
+        elif _DRIVE.fullmatch(key) and _is_disc(value) and _volume(value) not in {"none", "cdrom"}:
+            yield disc_left_out(_volume(value))
+    if snapshots:
+        yield f"the snapshots do not come along: {words(', '.join(snapshots))}"

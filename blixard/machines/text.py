@@ -1,0 +1,51 @@
+"""A description's bytes as text, and as an XML tree."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from xml.etree.ElementTree import Element, ParseError, fromstring
+
+from blixard.machines.machine import unreadable
+
+_DECLARATION = re.compile(r"\A\s*<\?xml[^>]*\?>")
+_DOCTYPE = re.compile(r"(?>[\s\ufeff]+|<\?.*?\?>|<!--.*?-->)*+<!DOCTYPE", re.DOTALL)
+
+
+def decoded(data: bytes) -> str:
+    """The text, as editors and shells save it: UTF-8 or UTF-16, else a Western code page."""
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", "replace")
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        return data.decode("cp1252", "replace")
+
+
+def tree(text: str) -> Element:
+    """The root, with all names stripped of their namespaces, which vary with the writer's version.
+
+    :raises BlixardError: INVALID_ARGUMENT, with the line.
+    """
+    if _DOCTYPE.match(text):
+        raise unreadable("it has a DOCTYPE, which neither OVF nor libvirt writes: take that out")
+    # What the declaration says of the encoding is often wrong, once an editor has saved the file.
+    body = _DECLARATION.sub(lambda found: "\n" * found[0].count("\n"), text)
+    try:
+        root = fromstring(body)  # noqa: S314 - without a DOCTYPE there are no entities
+    except ParseError as error:
+        raise unreadable(f"it is not well-formed XML: {error}") from error
+    for element in root.iter():
+        element.tag = _local(element.tag)
+        element.attrib = {_local(name): value for name, value in element.attrib.items()}
+    return root
+
+
+def attribute(element: Element, path: str, name: str, default: str = "") -> str:
+    """That of the first element at a path."""
+    found = element.find(path)
+    return default if found is None else found.get(name, default)
+
+
+def _local(name: str) -> str:
+    return name.rpartition("}")[2]

@@ -1,0 +1,121 @@
+"""What a VM brings beside its root disk: its volumes' content, firmware variables, TPM state.
+
+All of it is on this node, durably, before the command that makes the VM is proposed. So no worker
+ever finds a volume without its file, and makes an empty one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.failures import storage_errors
+from blixard.model import command as c
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import Outcome
+from blixard.model.vm import VmSpec
+from blixard.model.volume import MIB
+from blixard.services.core import Core
+from blixard.services.drawing import draw_uuid
+from blixard.vm import boot_state
+from blixard.vm.files import remove_directory
+from blixard.vm.overlay import read_header
+from blixard.vm.pending import PendingFile
+from blixard.vm.volume_files import remove_volume
+
+_UNSURE = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
+"""Failures of a proposal after which it may be carried out all the same."""
+
+
+class Cargo:
+    """That of one VM; made by `loading`."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._uuid = draw_uuid(core.random)
+        self._files: dict[str, PendingFile] = {}
+        self._sizes: dict[str, int] = {}
+        self.boot_state = BootState()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the VM could as well be made on another node."""
+        return not self._files and self.boot_state == BootState()
+
+    @asynccontextmanager
+    async def volume(self, name: str) -> AsyncIterator[int]:
+        """An empty file, into which the block writes a volume as qcow2."""
+        path = self._core.files.volume(draw_uuid(self._core.random))
+        with storage_errors(path.parent, f"make the volume {name}"):
+            file = await in_thread(partial(PendingFile, path), undo=PendingFile.close)
+        self._files[name] = file
+        yield file.fd
+        with storage_errors(path.parent, f"write the volume {name}"):
+            await in_thread(file.flush)
+            header = await in_thread(partial(read_header, Path(f"/proc/self/fd/{file.fd}")))
+        assert header is not None, "it is open"
+        self._sizes[name] = max(1, -(-header.size_bytes // MIB))
+
+    def sized(self, spec: VmSpec) -> VmSpec:
+        """The spec with the sizes that the volumes have turned out to have."""
+        sizes = self._sizes
+        disks = (replace(one, size_mib=sizes.get(one.volume, one.size_mib)) for one in spec.disks)
+        return replace(spec, disks=tuple(disks))
+
+    def named_in(self, body: c.ImportVm) -> c.ImportVm:
+        """The command with the UUIDs under which the files lie."""
+        volumes = tuple(
+            replace(one, uuid=self._files[one.name].path.stem) if one.name in self._files else one
+            for one in body.volumes
+        )
+        return replace(body, vm=replace(body.vm, uuid=self._uuid), volumes=volumes)
+
+    async def deliver(self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]) -> Outcome:
+        """Put the files in place, and commit; they go again where the VM is surely not made."""
+        try:
+            with storage_errors(self._core.files.vms, f"keep the files of {spec.name}"):
+                await in_thread(partial(self._place, spec))
+        except BaseException:
+            await in_thread(self._remove)
+            raise
+        try:
+            outcome = await commit()
+        except BlixardError as error:
+            if error.code not in _UNSURE:
+                await in_thread(self._remove)
+            raise
+        if outcome.key != self._uuid:  # the same call came twice, and the other one was first
+            await in_thread(self._remove)
+        return outcome
+
+    def close(self) -> None:
+        """Blocks."""
+        for file in self._files.values():
+            file.close()
+
+    def _place(self, spec: VmSpec) -> None:
+        for file in self._files.values():
+            file.publish()
+        state = self.boot_state if spec.tpm else replace(self.boot_state, tpm=b"")
+        boot_state.write(self._core.files.vm(self._uuid), state, secure_boot=spec.secure_boot)
+
+    def _remove(self) -> None:
+        for file in self._files.values():
+            remove_volume(file.path)
+        remove_directory(self._core.vm_directory(self._uuid))
+
+
+@asynccontextmanager
+async def loading(core: Core) -> AsyncIterator[Cargo]:
+    """An empty cargo; what was not delivered in the block is gone after it."""
+    cargo = Cargo(core)
+    try:
+        yield cargo
+    finally:
+        await in_thread(cargo.close)

@@ -1,0 +1,43 @@
+"""Why a file that somebody names is not found: systemd may hide it from this process."""
+
+from __future__ import annotations
+
+from pathlib import Path, PurePosixPath
+
+_HOMES = ("/home", "/root", "/run/user")
+
+
+def why_missing(path: Path) -> str:
+    """The end of a sentence about a file that this process does not find. Blocks."""
+    try:
+        mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
+    except OSError:
+        mounts = ""
+    if setting := hidden_by(str(path), mounts):
+        return (
+            f"is hidden from blixardd by {setting} in its systemd unit: move it, as to /srv, or "
+            "give the output of virsh dumpxml to blixard vm import, which reads the disks as you"
+        )
+    return "is not there"
+
+
+def hidden_by(path: str, mountinfo: str) -> str:
+    """The setting of systemd.exec(5) that hides a path; '' where none does. Pure.
+
+    :param mountinfo: as proc_pid_mountinfo(5) describes it.
+    """
+    above = [
+        (len(fields[4]), place, fields)
+        for place, fields in enumerate(map(str.split, mountinfo.splitlines()))
+        if len(fields) > 5 and PurePosixPath(path).is_relative_to(fields[4])
+    ]
+    if not above:
+        return ""
+    fields = max(above)[2]
+    root, point, options = fields[3:6]
+    if "/systemd-private-" in root:
+        return "PrivateTmp="
+    if "/systemd/inaccessible/" in root:
+        return "ProtectHome=" if point in _HOMES else "InaccessiblePaths="
+    emptied = point in _HOMES and "tmpfs" in fields[6:] and "ro" in options.split(",")
+    return "ProtectHome=" if emptied else ""

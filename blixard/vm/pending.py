@@ -1,0 +1,50 @@
+"""A file that is filled first, and gets its name when it is wanted. Every method blocks."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+from blixard.vm.files import PRIVATE_MODE, commit_partial, fsync_path, make_directory, partial_path
+
+
+class PendingFile:
+    """Until `publish` it has no name, and goes with the process, whatever ends that.
+
+    Where the file system has no such files (NFS), it has that of a partial one. Raises OSError.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._nameless = True
+        make_directory(path.parent)
+        try:
+            self.fd = os.open(path.parent, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, PRIVATE_MODE)
+        except OSError as error:
+            if error.errno not in {errno.EOPNOTSUPP, errno.EISDIR}:
+                raise
+            self._nameless = False
+            flags = os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_CLOEXEC
+            self.fd = os.open(partial_path(path), flags, PRIVATE_MODE)
+
+    def flush(self) -> None:
+        """Make the content durable, which may take long."""
+        os.fsync(self.fd)
+
+    def publish(self) -> None:
+        """Give it its name, durably; after `flush`."""
+        if not self._nameless:
+            commit_partial(self.path)
+            return
+        directory = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
+        try:  # with a directory Python calls linkat(2), which alone follows the link in /proc
+            os.link(f"/proc/self/fd/{self.fd}", self.path.name, dst_dir_fd=directory)
+        finally:
+            os.close(directory)
+        fsync_path(self.path.parent)
+
+    def close(self) -> None:
+        """What was not published is gone."""
+        os.close(self.fd)
+        partial_path(self.path).unlink(missing_ok=True)
