@@ -7,12 +7,14 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from blixard.aiokit.blocking import in_thread
 from blixard.model.command import CloneMade
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord, VmReport
 from blixard.reconcile.domain import domain
 from blixard.reconcile.ports import Ports
 from blixard.state.clones import why_not_plain
+from blixard.vm import boot_state
 
 PROGRESS_SECONDS = 2.0
 """How often a copy that takes long says how far it is; each time is an entry of the log."""
@@ -46,6 +48,7 @@ async def clone(
         wanted = domain(record, ports.files(record.uuid), image, user_data="")
         whole = await ports.backend.copy_disk(wanted, source.uuid, progress.proceed)
     if whole:
+        await in_thread(lambda: boot_state.copy_variables(ports.files(source.uuid), wanted))
         await ports.propose(CloneMade(uuid=record.uuid))
 
 

@@ -35,8 +35,8 @@ def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
         raise translate_os_error(error, f"writing to {files.directory}") from error
 
 
-def copy_variables(source: Path, clone: Domain) -> None:
-    """Give a clone the boot entries and keys of the VM whose directory is `source`."""
-    variables = read(VmFiles(source).variables(secure_boot=clone.secure_boot))
+def copy_variables(source: VmFiles, clone: Domain) -> None:
+    """Give a clone the boot entries and keys of the VM that has the files `source`."""
+    variables = read(source.variables(secure_boot=clone.secure_boot))
     files = VmFiles(Path(clone.directory))
     write(files, BootState(variables=variables), secure_boot=clone.secure_boot)

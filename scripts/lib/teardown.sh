@@ -52,7 +52,7 @@ remove_orphaned_domains() {
     for domain in $(as_root virsh -q -c qemu:///system list --all --uuid); do
         if as_root virsh -q -c qemu:///system dumpxml "$domain" | grep -qF "'$NODE_DATA/"; then
             as_root virsh -q -c qemu:///system destroy "$domain" 2>/dev/null || true
-            as_root virsh -q -c qemu:///system undefine "$domain" --managed-save --nvram --snapshots-metadata
+            as_root virsh -q -c qemu:///system undefine "$domain" --managed-save --nvram --tpm --snapshots-metadata
         fi
     done
 }

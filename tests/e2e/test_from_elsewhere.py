@@ -132,7 +132,8 @@ def in_domain(line: str) -> None:
 
     def ask(execute: str, **arguments: object) -> dict[str, object]:
         asked = json.dumps({"execute": execute, "arguments": arguments})
-        answer: dict[str, object] = json.loads(virsh("qemu-agent-command", DOMAIN, asked) or "{}")
+        printed = virsh("qemu-agent-command", DOMAIN, asked).strip()
+        answer: dict[str, object] = json.loads(printed or "{}")
         return answer
 
     deadline = time.monotonic() + SECONDS
@@ -156,9 +157,9 @@ def books(guest_image: Path) -> Iterator[Path]:
     xml = directory / "books.xml"
     xml.write_text(machines.DOMAIN.format(name=DOMAIN, directory=directory), encoding="utf-8")
     try:
-        assert virsh("define", str(xml)) and virsh("start", DOMAIN)
+        assert virsh("define", str(xml)).strip() and virsh("start", DOMAIN).strip()
         in_domain(tpm.keeping(b"from kim"))
-        assert virsh("destroy", DOMAIN)
+        assert virsh("destroy", DOMAIN).strip()
         xml.write_text(virsh("dumpxml", DOMAIN), encoding="utf-8")
         yield directory
     finally:
@@ -203,7 +204,7 @@ def test_a_new_windows_11_machine_starts(user: User, guest_image: Path, tmp_path
     user.client.upload_image(tmp_path / "drivers.iso", "drivers", "1")
     user.client.upload_image(guest_image, "tiny", "1")
     words = ("--image", "tiny", "--os", "windows-11", "--drivers", "drivers", "--memory", "256MiB")
-    user.run("create", "e2e-desk", *words)
+    user.run("create", "e2e-desk", *words, "--vcpus", "1")
     conditions = [WaitCondition.CONSOLE]
     user.client.wait_vm("e2e-desk", conditions, console_text="Denied", timeout_seconds=SECONDS)
     user.run("show", "e2e-desk")

@@ -31,7 +31,7 @@ def remove_domains(root: Path) -> None:
 
 def remove_domain(uuid: str) -> None:
     virsh("destroy", uuid)
-    virsh("undefine", uuid, "--nvram", "--snapshots-metadata")
+    virsh("undefine", uuid, "--nvram", "--tpm", "--snapshots-metadata")
 
 
 def remove_leftovers() -> None:

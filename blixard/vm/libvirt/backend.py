@@ -400,10 +400,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
     async def _copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=source, owner=self._owner)
         path = Path(await self._connection.call(f"look at the disk of domain {source}", find))
-        whole = await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed)
-        if whole:
-            await asyncio.to_thread(boot_state.copy_variables, path.parent, domain)
-        return whole
+        return await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed)
 
     async def _export_disk(self, uuid: str, fd: int, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=uuid, owner=self._owner)
