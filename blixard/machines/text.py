@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from xml.etree.ElementTree import Element, ParseError, fromstring
 
 from blixard.machines.machine import unreadable
+from blixard.model import saved_text
 
 _DECLARATION = re.compile(r"\A\s*<\?xml[^>]*\?>")
 _DOCTYPE = re.compile(r"(?>[\s\ufeff]+|<\?.*?\?>|<!--.*?-->)*+<!DOCTYPE", re.DOTALL)
 
 
 def decoded(data: bytes) -> str:
-    """The text, as editors and shells save it: UTF-8 or UTF-16, else a Western code page."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", "replace")
+    """The text, as editors and shells save it. :raises BlixardError: INVALID_ARGUMENT."""
     try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return data.decode("cp1252", "replace")
+        return saved_text.decode(data)
+    except saved_text.NotText as error:
+        raise unreadable(str(error)) from error
 
 
 def tree(text: str) -> Element:

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from blixard.model import hardware
 from blixard.model.cluster import Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, PlacementSpec
@@ -27,6 +28,7 @@ from blixard.state.cordons import why_off
 from blixard.state.plans import node_state
 from blixard.state.silence import silent_since, why_unknown
 
+_PLAIN_HARDWARE = tuple((name, BY_NAME[name].default) for name in hardware.FIELDS)
 _ANYWHERE = PlacementSpec()
 _DECLARED = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
 
@@ -108,6 +110,9 @@ def vm_text(declared: Declared | None) -> str:
     shown["user_data"] = f"hmac-sha256:{fingerprint}" if fingerprint else ""
     shown["labels"] = tuple(sorted(spec.labels.items()))
     shown["placement"] = () if spec.placement == _ANYWHERE else _said(spec.placement)
+    for name, plain in _PLAIN_HARDWARE:
+        if shown[name] == plain:
+            del shown[name]
     if tenant:
         shown["tenant"] = tenant
     if home:

@@ -135,7 +135,6 @@ def test_virt_manager() -> None:
 SAVED: dict[str, Callable[[str], bytes]] = {
     "with a byte order mark": lambda text: text.encode("utf-8-sig"),
     "by PowerShell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-    "by an old Notepad": lambda text: text.replace("\n", "\r\n").encode("cp1252"),
     "pasted": lambda text: ("\n\n  " + text.replace("\n", " \n")).encode(),
 }
 
@@ -177,6 +176,11 @@ def test_what_is_wrong_is_named(text: str, says: str) -> None:
     message = caught.value.message
     assert caught.value.code is Code.INVALID_ARGUMENT
     assert says in message and message.isprintable() and len(message) < 300
+
+
+def test_an_old_encoding_is_not_guessed() -> None:
+    with pytest.raises(BlixardError, match="line 4: not UTF-8"):
+        read(XML.encode("cp1252"))
 
 
 @pytest.mark.parametrize("kind", KINDS)

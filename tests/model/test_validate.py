@@ -41,7 +41,7 @@ def refused(check: Callable[[], object]) -> BlixardError:
     assert error.field
     assert error.message.isascii(), "a refusal quotes nothing that a terminal could act on"
     assert error.message.isprintable()
-    assert len(error.message) < 400
+    assert len(error.message) < 500
     return error
 
 

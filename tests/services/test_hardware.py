@@ -42,7 +42,8 @@ async def test_windows_11_gets_what_it_needs_and_is_not_told_otherwise(node: InP
     spec = node.vm("web2").spec
     assert (spec.disk_bus, spec.tpm, spec.secure_boot) == (DiskBus.VIRTIO, False, False)
     assert spec.hyperv
-    await node.apply("web2", os=GuestOs.LINUX)
+    reply = await node.apply("web2", os=GuestOs.LINUX)
+    assert "os: linux\n" in reply.after and "hyperv: true\n" in reply.after
     assert node.vm("web2").spec == replace(spec, os=GuestOs.LINUX), "later it sets nothing"
 
 

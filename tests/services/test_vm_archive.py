@@ -284,7 +284,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
         "form of sha256sum",
     ),
     "huge sums": (lambda s, m, d: packed(("SHA256SUMS", s * 100)), "at most 4096"),
-    "a huge manifest": (lambda s, m, d: whole(m + b" " * (1 << 20), d), "at most 1048576"),
+    "a huge manifest": (lambda s, m, d: whole(m + b" " * (4 << 20), d), "at most 4194304"),
     "no JSON": (lambda s, m, d: whole(b"{", d), "not understood"),
     "deep JSON": (lambda s, m, d: whole(b"[" * 100_000, d), "not understood"),
     "JSON that is no UTF-8": (lambda s, m, d: whole(b'{"kind": "\xff"}', d), "not understood"),
