@@ -184,8 +184,8 @@ class VmRecord(Value, frozen=True):
         for one in self.kept_snapshots:
             if not isinstance(one.disc, UnsetType) and not isinstance(one.disc_sha256, UnsetType):
                 found.append((one.disc, one.disc_sha256))
-            if one.drivers and one.drivers_sha256:
-                found.append((one.drivers, one.drivers_sha256))
+            if not isinstance(one.drivers, UnsetType):
+                found.append(one.drivers)
         return tuple(found)
 
     @property

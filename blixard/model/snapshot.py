@@ -23,7 +23,7 @@ class SnapshotRecord(Value, frozen=True):
     in the CD-ROM drive, by name and version, with its content: who goes back to a guest's memory
     needs that too. Both are UNSET where the drive is empty. `vcpus` and `memory_mib` are what that
     guest has; UNSET where no memory is in it, and in snapshots from before TAKEN_LEVEL.
-    `drivers` is as `disc`, for the second drive.
+    `drivers` is as `disc` and `disc_sha256`, for the second drive.
     """
 
     name: str
@@ -40,8 +40,8 @@ class SnapshotRecord(Value, frozen=True):
     disc_sha256: str | UnsetType = UNSET
     vcpus: int | UnsetType = UNSET
     memory_mib: int | UnsetType = UNSET
-    drivers: str | UnsetType = UNSET
-    drivers_sha256: str | UnsetType = UNSET
+    # The last that fits: with 16 fields MessagePack gives every record another first byte.
+    drivers: tuple[str, str] | UnsetType = UNSET
 
     @property
     def memory(self) -> bool:

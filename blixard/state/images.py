@@ -96,7 +96,7 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
             f"{vm.name}/{one.name}"
             for vm in known
             for one in vm.kept_snapshots
-            if one.disc_sha256 == image.sha256
+            if one.disc_sha256 == image.sha256 or image.sha256 in (one.drivers or ())
         ]
         snapshots = f" and delete the snapshots with it ({', '.join(held[:5])})" if held else ""
         raise Refused(

@@ -68,7 +68,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     if command.level >= c.IMAGE_NAMES_LEVEL and vm.cdrom_sha256 is not UNSET:
         new = replace(new, disc=vm.spec.cdrom, disc_sha256=vm.cdrom_sha256)
     if vm.drivers_sha256 is not UNSET:
-        new = replace(new, drivers=vm.spec.drivers, drivers_sha256=vm.drivers_sha256)
+        new = replace(new, drivers=(vm.spec.drivers, vm.drivers_sha256))
     return _put(state, replace(vm, snapshots=(*others, new), revision=vm.revision + 1))
 
 
