@@ -17,7 +17,7 @@ from pathlib import PurePosixPath
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.images.preparing import Published
+from blixard.images.published import Published
 from blixard.images.stored import StoredImage
 from blixard.machines import fitting, ovf, reading
 from blixard.machines.machine import Machine, Part, words

@@ -26,8 +26,8 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, QuotaRecord
-from blixard.model.image import ImageRules, Placing, SourceFile
 from blixard.model.hardware import GuestOs
+from blixard.model.image import ImageRules, Placing, SourceFile
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.operation import (
     MigrationWay,
