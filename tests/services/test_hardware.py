@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Awaitable
 
 import msgspec
@@ -28,7 +29,10 @@ async def refusal(call: Awaitable[object]) -> BlixardError:
 
 
 async def test_windows_11_gets_what_it_needs_and_is_not_told_otherwise(node: InProcessNode) -> None:
-    wish = VmSpec(name="web1", image="tiny", os=GuestOs.WINDOWS_11, memory_mib=64)
+    empty = node.root / "empty.qcow2"  # to install on, as the docs say
+    subprocess.run(("qemu-img", "create", "-q", "-f", "qcow2", empty, "1G"), check=True)
+    await node.upload(empty.read_bytes(), name="empty")
+    wish = VmSpec(name="web1", image="empty", os=GuestOs.WINDOWS_11, memory_mib=64)
     await node.call(CREATE, r.CreateVmRequest(spec=wish))
     await node.wait("web1", W.DEFINED)
     assert node.vm("web1").spec.graphics is Graphics.VNC

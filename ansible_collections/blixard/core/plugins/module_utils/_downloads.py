@@ -155,7 +155,11 @@ def _archive(head: bytes, size: int) -> dict:
         with closing(tarfile.open(fileobj=io.BytesIO(head), mode="r:")) as archive:
             sums, manifest = (archive.extractfile(archive.next()).read() for _member in range(2))
         disks = [line.split()[0] for line in sums.decode().splitlines() if not line.endswith("vm.json")]
-        return {"size": size, "disk_sha256": " ".join(disks), "spec": json.loads(manifest)["spec"]}
+        said = json.loads(manifest)
+        found = {"size": size, "disk_sha256": " ".join(disks), "spec": said["spec"]}
+        if "boot_state" in said:
+            found["boot_state_sha256"] = hashlib.sha256(json.dumps(said["boot_state"]).encode()).hexdigest()
+        return found
     except (tarfile.TarError, AttributeError, IndexError, KeyError, TypeError, ValueError):
         return {"size": size}  # some other file
 

@@ -65,6 +65,10 @@ domains:
     disk_path:
       description: Its root disk.
       type: str
+    disk_paths:
+      description: All of its disks, the root disk first.
+      type: list
+      elements: str
     problem:
       description: Why it cannot be adopted as it is. Empty if it can.
       type: str

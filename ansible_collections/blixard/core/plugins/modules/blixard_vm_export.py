@@ -12,7 +12,7 @@ short_description: Write a virtual machine of a Blixard cluster to an archive
 version_added: "0.9.0"
 description:
   - Writes a VM that is off as a tar archive with its specification and its root disk, which needs no image.
-    User-data is not in it.
+    User-data is not in it. UEFI variables and the keys in a TPM are, unencrypted.
   - An archive with the same specification and disk is left as it is. To compare them the node reads the whole disk,
     in check mode too.
 options:
@@ -71,6 +71,10 @@ disk_sha256:
   description: SHA-256 of the disk in the archive.
   type: str
   returned: success, if the file is an archive
+boot_state_sha256:
+  description: A SHA-256 that changes with the UEFI variables and the state of the TPM in the archive.
+  type: str
+  returned: success, if the archive has either
 spec:
   description: The specification in the archive.
   type: dict

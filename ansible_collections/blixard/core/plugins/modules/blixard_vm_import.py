@@ -14,6 +14,8 @@ description:
   - Makes a VM of an archive that M(blixard.core.blixard_vm_export) or C(blixard vm export) wrote, unless a VM has the
     name. From then on M(blixard.core.blixard_vm) manages it.
   - Its disk becomes an image of the cluster. Its network cards get new MAC addresses.
+  - The archive may be an OVA too. Then further disks become volumes, cards keep MAC addresses that no VM has, and what
+    differs from the machine comes as warnings.
 options:
   name:
     description: Name of the new VM.
