@@ -22,7 +22,7 @@ COPY_SECONDS = 3600
 """A copy reads a whole disk: the patience that suits a start does not suit it."""
 
 Source = Annotated[
-    str, typer.Argument(metavar="NAME", help="A VM that is off.", autocompletion=vm_names)
+    str, typer.Argument(metavar="NAME", help="The VM to copy.", autocompletion=vm_names)
 ]
 NewName = Annotated[str, typer.Argument(metavar="NEW", help="The new name.")]
 
@@ -47,6 +47,12 @@ async def clone(
     session: Session,
     name: Source,
     new: NewName,
+    snapshot: Annotated[
+        str, typer.Option(metavar="NAME", help="Copy the disks as this snapshot holds them.")
+    ] = "",
+    no_volumes: Annotated[
+        bool, typer.Option("--no-volumes", help="Copy the root disk alone.")
+    ] = False,
     vcpus: fields.Vcpus = None,
     memory: fields.Memory = None,
     disk: fields.Disk = None,
@@ -60,8 +66,9 @@ async def clone(
     wait: Wait = True,
     patience: CopyPatience = None,
 ) -> None:
-    """Make a VM like one that is off, with a copy of its disk and an identity of its own.
+    """Make a VM like another, with copies of its disks and an identity of its own.
 
+    A guest that runs goes on, and its disks are copied as they were at one moment.
     What is not given is as the other VM has it, but for the host name, which is the new name,
     and the addresses of its network cards. Example: blixard vm clone web1 web2 --memory 4GiB
     """
@@ -77,12 +84,15 @@ async def clone(
         user_data=user_data,
         network_config=network_config,
         tpm=tpm,
+        disks=() if no_volumes else None,
     )
     power, goal = (
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
     )
     with waiting(f"cloning {name}", quiet=session.settings.quiet):
-        vm = await session.client.clone_vm(name, spec, update_mask=mask, power=power)
+        vm = await session.client.clone_vm(
+            name, spec, update_mask=mask, power=power, from_snapshot=snapshot
+        )
         session.vm = new
         if wait:
             limit = COPY_SECONDS if patience is None else patience

@@ -80,6 +80,8 @@ PLACEMENT_LEVEL = 10
 have a home, and nodes are cordoned and drained."""
 HARDWARE_LEVEL = 11
 """The command level from which VMs say what hardware they have: blixard.model.hardware."""
+CLONING_LEVEL = 11
+"""The command level from which VMs are cloned while they run, from snapshots, and with volumes."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):

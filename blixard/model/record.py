@@ -47,6 +47,17 @@ class VmReport(Value, frozen=True):
     platform: int | UnsetType = UNSET
 
 
+class Cloning(Value, frozen=True):
+    """How a clone is made that takes more than a copy of one file which nobody writes.
+
+    `snapshot` is the one of its source whose disks it gets; '' for the disks as they are.
+    `volumes`: the name of each of its own that is a copy -> the name of the source's.
+    """
+
+    snapshot: str = ""
+    volumes: dict[str, str] = {}
+
+
 class VmRecord(Value, frozen=True):
     """A VM: its complete spec, the decisions taken for it, and the last report.
 
@@ -74,6 +85,7 @@ class VmRecord(Value, frozen=True):
     (UNSET), so that states without secrets keep the bytes, and the digest, that they had.
 
     `clone_of` is the UUID of the VM whose disk this one gets a copy of; UNSET once it has it.
+    So is `cloning`, which says more of it, and is UNSET before CLONING_LEVEL.
 
     `platform` is the number of the one that its guest gets at a start; UNSET where that has the CPU
     of its host, and whatever machine type the host's QEMU prefers when it is defined.
@@ -110,6 +122,7 @@ class VmRecord(Value, frozen=True):
     cdrom_sha256: str | UnsetType = UNSET
     detaching: tuple[str, ...] | UnsetType = UNSET
     clone_of: str | UnsetType = UNSET
+    cloning: Cloning | UnsetType = UNSET
     tenant: str | UnsetType = UNSET
     platform: int | UnsetType = UNSET
     epoch: int | UnsetType = UNSET

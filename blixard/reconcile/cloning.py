@@ -1,20 +1,23 @@
-"""The first step of a VM that is a clone: its disk, copied from another VM of this node."""
+"""The first step of a VM that is a clone: its disks, copied from another VM of this node."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model.command import CloneMade
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.record import Cloning, VmRecord, VmReport
+from blixard.model.volume import MIB
 from blixard.reconcile.domain import domain
 from blixard.reconcile.ports import Ports
-from blixard.state.clones import why_not_plain
+from blixard.state.clones import why_not_as, why_not_plain
 from blixard.vm import boot_state
+from blixard.vm.original import Original
 
 PROGRESS_SECONDS = 2.0
 """How often a copy that takes long says how far it is; each time is an entry of the log."""
@@ -41,15 +44,36 @@ async def clone(
             f"delete {record.name} too",
         )
     # A clone that failed keeps nothing from its source, and is tried again later.
-    if reason := why_not_plain(source):
+    how = record.cloning
+    if reason := why_not_plain(source) if how is UNSET else why_not_as(ports.state(), source, how):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
+    original = None if how is UNSET else _original(ports, source, how)
     progress = _Progress(ports, record, source.name, report, closing)
     async with ports.images.hold(record.image_sha256) as image:
         wanted = domain(record, ports.files(record.uuid), image, user_data="")
-        whole = await ports.backend.copy_disk(wanted, source.uuid, progress.proceed)
+        if original is None:
+            whole = await ports.backend.copy_disk(wanted, source.uuid, progress.proceed)
+        else:
+            whole = await ports.backend.clone_disks(wanted, original, progress.proceed)
     if whole:
         await in_thread(lambda: boot_state.copy_variables(ports.files(source.uuid), wanted))
         await ports.propose(CloneMade(uuid=record.uuid))
+
+
+def _original(ports: Ports, source: VmRecord, how: Cloning) -> Original:
+    state = ports.state()
+
+    def path(name: str) -> str:
+        return ports.volumes.disk(state.volumes[name], read_only=True).path
+
+    room, rules = state.rooms.get(ports.node), state.placement_rules
+    spare_mib = room.disk_mib * rules.free_disk_per_mille // 1000 if room and rules.enforced else 0
+    return Original(
+        uuid=source.uuid,
+        snapshot=how.snapshot,
+        volumes={path(old): path(new) for new, old in how.volumes.items()},
+        spare_bytes=spare_mib * MIB,
+    )
 
 
 class _Progress:

@@ -16,6 +16,7 @@ from blixard.model.command import Body, RemoveVolume, ReportVolume
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import Ports
+from blixard.state.clones import awaits_copy
 
 _log = structlog.get_logger(__name__)
 
@@ -115,6 +116,8 @@ class _Worker:
             await files.remove(volume)
             await self._propose(RemoveVolume(name=volume.name, uuid=volume.uuid))
             return
+        if awaits_copy(self._ports.state(), volume.name):
+            return  # its revision changes when the clone is made
         size_mib = await files.make(volume)
         if size_mib < volume.size_mib:
             await files.grow(volume, self._holder)

@@ -1,22 +1,25 @@
-"""A VM that begins as a copy of another one's disk. Pure."""
+"""A VM that begins as a copy of another one's disks. Pure."""
 
 from __future__ import annotations
 
 import dataclasses
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model import command as c
+from blixard.model import validate
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.record import VmRecord
-from blixard.model.vm import VmSpec
+from blixard.model.record import Cloning, VmRecord
+from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler import hardware, new_vm, nics
 from blixard.scheduler.vms import Declared, Plan, Wish
-from blixard.state.clones import why_not_copied
+from blixard.state.clones import OFF, why_not_as, why_not_copied
 from blixard.state.cluster import ClusterState
+from blixard.state.levels import why_not_yet
 from blixard.state.silence import why_unknown
+from blixard.state.snapshots import find
 
 
 def create(state: ClusterState, wish: Wish) -> Plan:
@@ -28,13 +31,15 @@ def create(state: ClusterState, wish: Wish) -> Plan:
     if source is None:
         message = f"there is no VM {wish.clone_of} to clone"
         raise BlixardError(Code.NOT_FOUND, message, field="clone_of")
-    if reason := why_not_copied(source) or why_unknown(state, source.node):
+    disks, copies = _disks(state, source, wish)
+    cloning = _cloning(state, source, wish, copies)
+    if reason := why_unknown(state, source.node):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     hardware.check_clone(source, wish.given)
     inherits = "user_data" not in wish.given
     filled = dataclasses.replace(
         wish,
-        spec=_inherited(source, wish),
+        spec=replace(_inherited(source, wish), disks=disks),
         given=frozenset(field.name for field in FIELDS),
         user_data=source.user_data_fingerprint if inherits else wish.user_data,
         tenant=wish.tenant or source.owner,
@@ -52,6 +57,7 @@ def create(state: ClusterState, wish: Wish) -> Plan:
         image=source.image,
         disk_bytes=_disk_bytes(source, vm),
         clone_of=source.uuid,
+        cloning=cloning,
         platform=source.platform or vm.platform,
         # The source's box, which opens for the source alone: who proposes this seals it anew.
         sealed_user_data=source.sealed_user_data if inherits else UNSET,
@@ -59,9 +65,107 @@ def create(state: ClusterState, wish: Wish) -> Plan:
     return Plan(
         body=replace(made.body, vm=vm),
         after=Declared(vm.spec, vm.power, filled.user_data),
-        actions=("clone", *made.actions[1:]),
-        warnings=made.warnings,
+        actions=(
+            "clone",
+            *(f"copy volume {old} to {new}" for new, old in copies.items()),
+            *made.actions[1:],
+        ),
+        warnings=(*made.warnings, *_unquiet(source, wish)),
     )
+
+
+def _cloning(
+    state: ClusterState, source: VmRecord, wish: Wish, copies: dict[str, str]
+) -> Cloning | UnsetType:
+    """How the disks are copied; UNSET where a copy of one file does it, as on every version."""
+    not_plain = why_not_copied(source)
+    if not not_plain and not wish.from_snapshot:
+        return UNSET
+    if not_yet := why_not_yet(state, c.CLONING_LEVEL):
+        reason = f"{not_plain}; for now, since {not_yet}" if not wish.from_snapshot else not_yet
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
+    if wish.from_snapshot and find(source, wish.from_snapshot) is None:
+        names = ", ".join(one.name for one in source.kept_snapshots) or "none"
+        message = f"VM {source.name} has no snapshot {wish.from_snapshot} (snapshots: {names})"
+        raise BlixardError(Code.NOT_FOUND, message, field="from_snapshot")
+    cloning = Cloning(snapshot=wish.from_snapshot, volumes=copies)
+    if reason := why_not_as(state, source, cloning):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
+    return cloning
+
+
+def copy_name(volume: str, source: str, clone: str) -> str:
+    """What the copy of a volume is called: ``data-web2``, and ``web2-data`` for ``web1-data``.
+
+    Guests tell volumes apart by how their names begin, so nothing is put in front.
+    """
+    if f"{volume}-".startswith(f"{source}-"):
+        return clone + volume.removeprefix(source)
+    return f"{volume.removesuffix(f'-{source}')}-{clone}"
+
+
+def _disks(
+    state: ClusterState, source: VmRecord, wish: Wish
+) -> tuple[tuple[DiskSpec, ...], dict[str, str]]:
+    """The volumes of a clone, and of those that are copies the names of the source's.
+
+    Where the wish lists them, a new one that has the name of a copy is that copy.
+    """
+    originals = {
+        copy_name(disk.volume, source.name, wish.spec.name): disk for disk in source.spec.disks
+    }
+    if "disks" in wish.given:
+        disks = wish.spec.disks
+    else:
+        disks = tuple(replace(disk, volume=name) for name, disk in originals.items())
+        _check_names(state, source, disks)
+    found, copies = [], {}
+    for place, disk in enumerate(disks):
+        original = originals.get(disk.volume)
+        if original is None or disk.volume in state.volumes:
+            found.append(disk)
+            continue
+        if 0 < disk.size_mib < original.size_mib:
+            raise invalid(
+                f"spec.disks[{place}].size_mib",
+                f"{disk.size_mib} MiB is smaller than volume {original.volume}, "
+                f"{original.size_mib} MiB: a copy of it can only be longer",
+            )
+        found.append(replace(disk, size_mib=disk.size_mib or original.size_mib))
+        copies[disk.volume] = original.volume
+    return tuple(found), copies
+
+
+def _check_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, ...]) -> None:
+    if len(disks) < len(source.spec.disks):
+        message = f"two volumes of VM {source.name} would have copies of one name: list the disks"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="spec.disks")
+    try:
+        validate.disks(disks, "spec.disks")
+    except BlixardError as error:
+        problem = f"the copies of volumes are named after it, and {error.message}"
+        raise invalid("spec.name", f"{problem}; take a shorter name") from error
+    for disk in disks:
+        if disk.volume in state.volumes:
+            raise BlixardError(
+                Code.ALREADY_EXISTS,
+                f"volume {disk.volume} exists already, and a copy would have its name: delete it, "
+                "or list the clone's disks to have it attached as it is",
+                field="spec.disks",
+            )
+
+
+def _unquiet(source: VmRecord, wish: Wish) -> tuple[str, ...]:
+    """A warning where the copy lacks what the guest had not written out."""
+    if snapshot := find(source, wish.from_snapshot):
+        why = f"snapshot {snapshot.name} is of a guest that was on" if snapshot.memory else ""
+    elif source.state in OFF:
+        why = ""
+    elif source.state is VmState.PAUSED:
+        why = f"VM {source.name} is paused"
+    else:
+        why = "" if source.report.agent_connected else f"VM {source.name} has no guest agent"
+    return (f"{why}: the clone finds its disks as after a power cut",) if why else ()
 
 
 def _inherited(source: VmRecord, wish: Wish) -> VmSpec:

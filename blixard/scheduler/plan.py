@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
-from blixard.model.vm import DesiredState, Power
+from blixard.model.vm import DesiredState
 from blixard.scheduler import clones, new_vm, vms
 from blixard.scheduler.placement import choose, nowhere, verdicts
 from blixard.scheduler.vms import Plan, Wish
-from blixard.state.clones import why_left_alone
+from blixard.state.clones import why_left_alone, why_unchanged
 from blixard.state.cluster import ClusterState
 from blixard.state.cordons import why_refused
 
@@ -80,11 +80,15 @@ def _check_node(state: ClusterState, wish: Wish) -> None:
 
 def _let_copies_finish(state: ClusterState, body: c.Body | None) -> None:
     """:raises BlixardError: FAILED_PRECONDITION where `body` would disturb a copy under way."""
-    if isinstance(body, c.ChangeVm) and body.power is not Power.RUNNING and not body.disk_bytes:
-        return
     if not isinstance(body, c.ChangeVm | c.DeleteVm):
         return
-    if reason := why_left_alone(state, state.vms[body.uuid]):
+    vm = state.vms[body.uuid]
+    reason = (
+        why_unchanged(state, vm, body)
+        if isinstance(body, c.ChangeVm)
+        else why_left_alone(state, vm)
+    )
+    if reason:
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name", retry_after=1.0)
 
 

@@ -43,7 +43,7 @@ def at_rest(vm: VmRecord) -> VmRecord:
     if not vm.settled or report.state is VmState.CREATING:
         state = _AT_REST[vm.power]
         report = replace(report, state=state, power_generation=vm.power_generation)
-    return replace(vm, report=report, moving=UNSET, clone_of=UNSET, detaching=UNSET)
+    return replace(vm, report=report, moving=UNSET, clone_of=UNSET, cloning=UNSET, detaching=UNSET)
 
 
 def supposed(state: ClusterState, vms: Iterable[VmRecord], *, emptied: str = "") -> ClusterState:

@@ -41,7 +41,8 @@ class Wish:
     `tenant` is whose a new VM will be; of a clone '' where it is its source's. It goes to no node
     of `barred`, unless it has to. `give_to` is the tenant that a VM which is there goes to; empty:
     it stays where it is. `platform` is what a VM which is there is to have from its next start on;
-    None: what it had. `explain`: say of each node why it gets a new VM or not.
+    None: what it had. `explain`: say of each node why it gets a new VM or not. `from_snapshot` is
+    the one of `clone_of` whose disks a clone gets.
     """
 
     spec: VmSpec
@@ -51,6 +52,7 @@ class Wish:
     stop_timeout_seconds: int = 0
     action: PowerAction | None = None
     clone_of: str = ""
+    from_snapshot: str = ""
     new_name: str = ""
     asked: str = ""
     on_node: str = ""
@@ -196,7 +198,8 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
     if order is not None and record.reverting_to is not None:
         raise reverting(record, record.reverting_to.snapshot)
     seen = seen_power(record)
-    before = Declared(record.spec, seen, record.user_data_fingerprint)
+    was = record.power if order is _STOP and _went_off(record) else seen
+    before = Declared(record.spec, was, record.user_data_fingerprint)
     on = record.report.boot_revision != 0
     hardware.check_change(record, spec, runs_on=on and order not in {_STOP, _RESTART})
     other_platform = platform.wished(state, record, wish.platform)
@@ -338,8 +341,13 @@ def _order(record: VmRecord, wish: Wish) -> _Order | None:
     if wish.state is DesiredState.STOPPED:
         hurry = record.state is VmState.STOPPING and wish.force and not record.stop_force
         unsure = record.state is VmState.UNKNOWN
-        return _STOP if hurry or unsure or seen is not Power.STOPPED else None
+        return _STOP if hurry or unsure or _went_off(record) or seen is not Power.STOPPED else None
     return _RESTART if wish.state is DesiredState.RESTARTED else None
+
+
+def _went_off(record: VmRecord) -> bool:
+    """Whether a guest is off although the last order was to be on: a stop is then worth a record."""
+    return record.state is VmState.STOPPED and record.power is not Power.STOPPED
 
 
 def reverting(record: VmRecord, snapshot: str) -> BlixardError:

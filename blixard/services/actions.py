@@ -84,6 +84,8 @@ def _create_vm(state: ClusterState, body: c.CreateVm, called: str) -> Iterator[A
     if body.vm.clone_of is not UNSET:
         way = "VmService/CloneVm"
         yield Action(way, of(state.vms[body.vm.clone_of]))
+        for name in () if body.vm.cloning is UNSET else body.vm.cloning.volumes.values():
+            yield Action(way, of(state.volumes[name]))
     yield Action(called, of(body.vm), implied=True)
     yield from _new_vm(state, body.vm, way)
 

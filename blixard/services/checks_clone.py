@@ -46,3 +46,5 @@ def origin(request: r.ApplyVmRequest) -> None:
             raise invalid(field, "has no meaning for a VM that is to be absent")
     if all(given.values()):
         raise invalid("new_name", "not together with clone_of: rename it in a step of its own")
+    if request.from_snapshot and not request.clone_of:
+        raise invalid("from_snapshot", "is a snapshot of the VM to clone: name that in clone_of")

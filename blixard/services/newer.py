@@ -34,6 +34,7 @@ _FIELDS = {
     "new_tenant": c.TEAMS_LEVEL,
     "delegated": c.TEAMS_LEVEL,
     "home": c.PLACEMENT_LEVEL,
+    "from_snapshot": c.CLONING_LEVEL,
 }
 _SPEC = {
     "autostart": c.AUTOSTART_LEVEL,

@@ -171,9 +171,10 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         **_SPEC,
         "stop_timeout_seconds": _seconds(STOP_SECONDS_MAX),
         "clone_of": optional(VM_NAME),
+        "from_snapshot": optional(VM_NAME),
         "new_name": optional(VM_NAME),
     },
-    r.CloneVmRequest: {**_OWNER, **_VM, **_NEW_VM},
+    r.CloneVmRequest: {**_OWNER, **_VM, **_NEW_VM, "from_snapshot": optional(VM_NAME)},
     r.RenameVmRequest: {**_VM, "new_name": VM_NAME},
     r.ImportVmRequest: {
         **_OWNER,

@@ -76,6 +76,7 @@ class VmService:
             given=given_fields(request.spec, request.update_mask),
             state=DesiredState.STARTED if started else DesiredState.STOPPED,
             clone_of=request.name,
+            from_snapshot=request.from_snapshot,
             user_data=ctx.core.secrets.fingerprint(request.spec.user_data),
             tenant=ctx.owner_of_new(request.name),
         )
@@ -143,6 +144,7 @@ class VmService:
             force=request.force,
             stop_timeout_seconds=request.stop_timeout_seconds or ctx.core.stop_timeout_seconds,
             clone_of=request.clone_of,
+            from_snapshot=request.from_snapshot,
             new_name=request.new_name,
             asked=ctx.call.asked or ctx.core.node,
             on_node="" if request.on_node == ANY_NODE else request.on_node,

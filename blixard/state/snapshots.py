@@ -12,7 +12,7 @@ from blixard.model.snapshot import SNAPSHOTS_MAX, RevertOrder, SnapshotRecord
 from blixard.model.taken import taken
 from blixard.model.vm import PowerAction, SnapshotState, VmSpec
 from blixard.state import permits, vm_table
-from blixard.state.clones import check_not_copied, why_saved
+from blixard.state.clones import check_not_copied, check_not_read, why_saved
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -82,6 +82,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) ->
             f"VM {vm.name} is being reverted to {body.name}",
             field="snapshot",
         )
+    check_not_read(state, vm)
     new = replace(old, state=SnapshotState.DELETING, code=None, message="")
     return _put(state, replace(_with(vm, new), revision=vm.revision + 1))
 

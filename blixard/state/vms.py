@@ -99,8 +99,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
     if reason := why_not_other_disks(vm, body.spec):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
-    if body.power is Power.RUNNING or body.disk_bytes:
-        clones.check_not_copied(state, vm)
+    if reason := clones.why_unchanged(state, vm, body):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     changed = replace(
         vm,
         spec=body.spec,
@@ -227,7 +227,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> Step:
     vm = permits.known(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
-    return vm_table.remove(state, vm), vm.uuid
+    return vm_table.remove(clones.with_copies(state, vm, deleting=True), vm), vm.uuid
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> Step:

@@ -9,7 +9,7 @@ from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.record import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport
-from blixard.state import permits, vm_table
+from blixard.state import clones, permits, vm_table
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -143,6 +143,7 @@ def _grown(state: ClusterState, volume: VolumeRecord, size_mib: int) -> ClusterS
     vm = state.volume_holder(volume.name)
     if vm is not None:
         permits.check_idle(state, vm)
+        clones.check_not_read(state, vm)
     state = _put(state, _larger(volume, size_mib))
     if vm is None:
         return state

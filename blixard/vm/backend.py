@@ -22,6 +22,7 @@ from blixard.vm.adopting import Adopting
 from blixard.vm.agent import GuestAgents
 from blixard.vm.display import Displays
 from blixard.vm.migrating import Migrating
+from blixard.vm.original import Original
 from blixard.vm.snapshots import SnapshotBackend
 from blixard.vm.volumes import Volumes
 
@@ -407,6 +408,18 @@ class Backend(GuestAgents, Displays, SnapshotBackend, Volumes, Adopting, Migrati
         Raises FAILED_PRECONDITION if the source is not there, is on or saved, has another base or
         a longer disk; CONFLICT if its disk was written meanwhile; RESOURCE_EXHAUSTED when the disk
         is full.
+        """
+        ...
+
+    async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+        """As copy_disk, with volumes, and of a domain in any state or of one of its snapshots.
+
+        The copies are of one moment, hold no snapshots, and are all there or none. A guest that
+        runs goes on; its agent, where one answers, freezes its file systems for that moment.
+        Whatever ends the call, the guest is thawed, at the latest by the next backend that opens.
+
+        Raises as copy_disk, but not for a domain that is on; FAILED_PRECONDITION for a snapshot
+        that is not there, CONFLICT where the guest went off meanwhile: it can be tried again.
         """
         ...
 

@@ -65,7 +65,7 @@ async def copy_root_disk(
     made, whole = False, False
     try:
         made = await in_thread(lambda: make_directory(directory))
-        whole = await _copy(source, Path(domain.overlay.path), proceed)
+        whole = await copy_file(source, Path(domain.overlay.path), proceed)
     except OSError as error:
         raise translate_os_error(error, f"copying the disk {source}") from error
     finally:
@@ -74,8 +74,9 @@ async def copy_root_disk(
     return whole
 
 
-async def _copy(source: Path, target: Path, proceed: Proceed) -> bool:
-    copy = await in_thread(lambda: DiskCopy(source, target), undo=DiskCopy.discard)
+async def copy_file(source: Path, target: Path, proceed: Proceed, *, quiet: bool = True) -> bool:
+    """Copy a file as DiskCopy does; False where `proceed` said so, and nothing is left then."""
+    copy = await in_thread(lambda: DiskCopy(source, target, quiet=quiet), undo=DiskCopy.discard)
     try:
         while await in_thread(copy.step):
             if not await proceed(copy.done_bytes, copy.total_bytes):
@@ -92,11 +93,12 @@ class DiskCopy:
     A file system that can share blocks between files does so, which takes no time and no space;
     elsewhere the data is copied and the holes stay holes. Bytes count allocated ones.
 
+    :param quiet: nobody may write the source. Otherwise only its parts count that stay as they are.
     :raises BlixardError: RESOURCE_EXHAUSTED where the file system has too little room.
     """
 
-    def __init__(self, source: Path, target: Path) -> None:
-        self._source, self._target = source, target
+    def __init__(self, source: Path, target: Path, *, quiet: bool = True) -> None:
+        self._source, self._target, self._quiet = source, target, quiet
         self._from = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
         try:
             self._before = os.fstat(self._from)
@@ -176,7 +178,7 @@ class DiskCopy:
         """Give the copy its name, durably. :raises BlixardError: CONFLICT for a changed source."""
         now = self._source.stat()
         before = self._before
-        if (now.st_ino, now.st_size, now.st_mtime_ns) != (
+        if self._quiet and (now.st_ino, now.st_size, now.st_mtime_ns) != (
             before.st_ino,
             before.st_size,
             before.st_mtime_ns,

@@ -165,10 +165,11 @@ async def run_on(
         ) from error
     if ended.status != 0:
         said = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
-        raise _failed(program, ended.status, said)
+        raise failed(program, ended.status, said)
 
 
-def _failed(program: str, status: int, stderr: str) -> BlixardError:
+def failed(program: str, status: int, stderr: str) -> BlixardError:
+    """The error for a run that ended with this status, and said that."""
     message = " ".join(stderr.split())[-_MESSAGE_CHARACTERS:]
     # qemu-img prints strerror's text and nothing else a program could tell the cause by.
     full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))

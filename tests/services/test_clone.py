@@ -158,7 +158,6 @@ async def test_a_clone_outlives_its_source_and_can_be_cloned(node: InProcessNode
         (clone(source="none"), Code.NOT_FOUND, "name", "none"),
         (clone("web1"), Code.ALREADY_EXISTS, "spec.name", "web1"),
         (clone("on"), Code.ALREADY_EXISTS, "spec.name", "on"),
-        (clone(source="on"), Code.FAILED_PRECONDITION, "name", "stop it first"),
         (clone(image="other"), Code.FAILED_PRECONDITION, "spec.image", "tiny:1"),
         (clone(disk_mib=3), Code.INVALID_ARGUMENT, "spec.disk_mib", "4 MiB"),
         (clone(memory_mib=9000), Code.RESOURCE_EXHAUSTED, "spec.memory_mib", "8192"),
@@ -320,8 +319,6 @@ async def test_apply_clones_what_is_not_there(node: InProcessNode) -> None:
     assert not reply.changed, "it is there, whatever it came from"
     error = await refusal(node.apply("web3", clone_of="gone"))
     assert (error.code, error.field) == (Code.NOT_FOUND, "clone_of")
-    error = await refusal(node.apply("web3", clone_of="web2"))
-    assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "clone_of")
 
 
 async def rename(node: InProcessNode, old: str, new: str, **more: object) -> r.VmReply:

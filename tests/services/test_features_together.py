@@ -85,12 +85,10 @@ async def test_without_its_snapshots_the_volumes_change(web1: InProcessNode) -> 
     assert web1.vm("web1").spec.disks == ()
 
 
-async def test_no_copy_leaves_volumes_out_unsaid(web1: InProcessNode) -> None:
-    for call in (clone(web1), export(web1)):
-        error = await refusal(call)
-        assert error.code is Code.FAILED_PRECONDITION
-        assert "volumes data" in error.message
-    assert web1.state.vm("web2") is None
+async def test_no_export_leaves_volumes_out_unsaid(web1: InProcessNode) -> None:
+    error = await refusal(export(web1))
+    assert error.code is Code.FAILED_PRECONDITION
+    assert "volumes data" in error.message
 
 
 async def test_a_clone_gets_a_volume_that_is_made_for_it(node: InProcessNode) -> None:
@@ -121,9 +119,9 @@ async def test_no_clone_carries_snapshots_along_unseen(node: InProcessNode) -> N
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     await snapshot(node)
-    error = await refusal(clone(node))
-    assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "name")
-    assert "the snapshots s1" in error.message
+    await clone(node)
+    await node.wait("web2", WaitCondition.DEFINED)
+    assert (node.calls["clone_disks"], node.calls["copy_disk"]) == (1, 0)
     await export(node)
 
 

@@ -30,13 +30,19 @@ class VmCopyCalls(Calls):
         update_mask: Sequence[str] = (),
         power: Power | None = None,
         tenant: str = "",
+        from_snapshot: str = "",
     ) -> Vm:
-        """Create a VM like `name`, which is off, with a copy of its disk.
+        """Create a VM like `name`, with copies of its disks as they are, or were in a snapshot.
 
         `spec` has the new VM's name and what is to differ; `wait_vm` tells when it is made.
         """
         request = r.CloneVmRequest(
-            name=name, spec=spec, update_mask=tuple(update_mask), power=power, tenant=tenant
+            name=name,
+            spec=spec,
+            update_mask=tuple(update_mask),
+            power=power,
+            tenant=tenant,
+            from_snapshot=from_snapshot,
         )
         return vm_of(await self._ask(request, r.VmReply))
 

@@ -70,12 +70,13 @@ class VmCalls(Calls):
         on_node: str = "",
         tenant: str = "",
         new_tenant: str = "",
+        from_snapshot: str = "",
     ) -> r.ApplyVmReply:
         """Make a VM be as declared; `dry_run` only says what that would change.
 
         `clone_of` names the VM whose disk is copied where this one is created, `new_name` what
         it is to be called from now on, `on_node` the node that a new one has to be on and any
-        returns to, `new_tenant` the tenant that it moves to.
+        returns to, `new_tenant` the tenant that it moves to. `from_snapshot` is one of `clone_of`.
         """
         request = r.ApplyVmRequest(
             spec=spec,
@@ -85,6 +86,7 @@ class VmCalls(Calls):
             force=force,
             stop_timeout_seconds=stop_timeout_seconds,
             clone_of=clone_of,
+            from_snapshot=from_snapshot,
             new_name=new_name,
             on_node=on_node,
             tenant=tenant,

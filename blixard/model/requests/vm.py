@@ -43,7 +43,8 @@ class ApplyVmRequest(Value, frozen=True):
     renames the VM; it may have that name already. `on_node` as for CreateVmRequest: a VM that
     exists elsewhere gets its home there, and stays where it is until MigrateVm moves it; '*': it
     has none. `tenant` is that of a new VM, and one that is another's is refused; `new_tenant` moves
-    a VM that is there, with its volumes, and may have it already.
+    a VM that is there, with its volumes, and may have it already. `from_snapshot` is the snapshot
+    of `clone_of` whose disks are copied.
     """
 
     spec: VmSpec = VmSpec()
@@ -57,6 +58,7 @@ class ApplyVmRequest(Value, frozen=True):
     tenant: str = ""
     on_node: str = ""
     new_tenant: str = ""
+    from_snapshot: str = ""
 
 
 class ApplyVmReply(Value, frozen=True):

@@ -8,13 +8,17 @@ from blixard.model.vm import Power, Vm, VmSpec
 
 
 class CloneVmRequest(Value, frozen=True):
-    """`name` is the VM to clone, `spec.name` the new one; what else is given replaces its own."""
+    """`name` is the VM to clone, `spec.name` the new one; what else is given replaces its own.
+
+    `from_snapshot` is the snapshot whose disks the clone gets; empty: the disks as they are.
+    """
 
     name: str = ""
     spec: VmSpec = VmSpec()
     update_mask: tuple[str, ...] = ()
     power: Power | None = None
     tenant: str = ""
+    from_snapshot: str = ""
 
 
 class ExportVmRequest(Value, frozen=True):

@@ -13,6 +13,7 @@ from blixard.vm.backend import ON, Domain, DomainState, Event
 from blixard.vm.check import check_directory, check_domain, check_name, check_uuid
 from blixard.vm.events import EventQueue
 from blixard.vm.fake import volumes as fake_volumes
+from blixard.vm.fake.clones import FakeClones
 from blixard.vm.fake.disks import FakeDisks
 from blixard.vm.fake.guests import FakeGuests
 from blixard.vm.fake.machine import resized
@@ -26,7 +27,7 @@ from blixard.vm.fake.update import changed_live, holding_on, not_let_go
 from blixard.vm.storage import prepared_storage, remove_storage
 
 
-class FakeBackend(FakePower, FakeDisks, FakeGuests, FakeSnapshots, FakeMigration):
+class FakeBackend(FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, FakeMigration):
     """Domains kept as files under ``root``, which one open backend at a time may use.
 
     Its arguments are those of FakeDomains.

@@ -12,6 +12,7 @@ from blixard.vm.files import make_directory, translate_os_error, write_private
 
 _HEAD_BYTES = 64
 _TEXT = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
+"""What follows it stands for what a guest has written."""
 
 
 def create_volume(path: Path, size_bytes: int) -> None:
@@ -35,7 +36,7 @@ def volume_size(path: Path) -> int | None:
         raise translate_os_error(error, f"reading the volume {path}") from error
     if head.startswith(b"QFI"):  # it came with an imported VM
         return volume_files.volume_size(path)
-    found = _TEXT.fullmatch(head.decode(errors="replace"))
+    found = _TEXT.match(head.decode(errors="replace"))
     if found is None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{path} is damaged or not a volume of ours")
     return int(found[1])

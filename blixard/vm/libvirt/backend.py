@@ -35,6 +35,7 @@ from blixard.vm.check import (
     check_owner,
     check_uuid,
 )
+from blixard.vm.cloning import check_original
 from blixard.vm.copying import copy_root_disk
 from blixard.vm.display import DisplayStream
 from blixard.vm.events import RESYNC, EventQueue
@@ -46,6 +47,7 @@ from blixard.vm.libvirt.agent_watch import AgentWatch
 from blixard.vm.libvirt.agents import LibvirtAgents
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.clocks import Clocks
+from blixard.vm.libvirt.clones import Clones
 from blixard.vm.libvirt.connection import CALL_TIMEOUT_SECONDS, Connection
 from blixard.vm.libvirt.console import LibvirtConsole
 from blixard.vm.libvirt.definitions import Definitions
@@ -58,6 +60,7 @@ from blixard.vm.libvirt.networks import leases, offered
 from blixard.vm.libvirt.power_calls import PowerCalls
 from blixard.vm.libvirt.snapshot_calls import SnapshotCalls
 from blixard.vm.network_table import BUILT_IN_ALONE, NAT_NETWORK, NetworkTable
+from blixard.vm.original import Original
 from blixard.vm.overlay import ensure_overlay, inspect_overlay, read_header
 from blixard.vm.serial import SerialWork
 from blixard.vm.storage import prepared_storage, remove_storage
@@ -121,6 +124,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
         self._events = EventQueue()
         self._ours: set[str] = set()  # domains reported so far, to report their end as well
         self._serial = SerialWork()
+        self._clones = Clones(self._connection, self._guests, self._serial, self._owner)
         self._agents = LibvirtAgents(uri, self._owner, timeout_seconds=call_timeout_seconds)
         self._watch = AgentWatch(
             connected=self._agent_connected,
@@ -143,6 +147,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
         try:
             await self.observe_all()
             self._addresses.open()
+            self._clones.settle()
         except BaseException:
             await self._watch.close()
             await self._clocks.close()
@@ -254,6 +259,11 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
         check_uuid(source)
         return await self._serial.run(source, self._copy_disk(domain, source, proceed))
 
+    async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+        check_domain(domain, self._networks.names)
+        check_original(original)
+        return await self._clones.clone(domain, original, proceed)
+
     async def export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
         check_uuid(uuid)
         whole = await self._serial.run(uuid, self._export_disk(uuid, fd, proceed))
@@ -309,6 +319,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
             return None
 
     async def _hang_up(self) -> None:
+        await self._clones.close()
         for apart in self._apart:
             apart.close()
         await self._connection.close()
@@ -335,6 +346,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
     def _connected(self) -> None:
         self._events.put(RESYNC)
         self._watch.ring_all()
+        self._clones.settle()
 
     def _agent_changed(self, uuid: str) -> None:
         self._watch.ring(uuid)

@@ -141,6 +141,7 @@ VM = {
         wait_for_console={"type": "str"},
         node={"type": "str"},
         clone_of={"type": "str"},
+        from_snapshot={"type": "str"},
         new_name={"type": "str"},
         new_tenant={"type": "str"},
     )

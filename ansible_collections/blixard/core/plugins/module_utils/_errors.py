@@ -14,7 +14,7 @@ from contextlib import contextmanager
 
 from ansible_collections.blixard.core.plugins.module_utils._options import option_of, with_options
 
-_BROUGHT = re.compile(r"name|snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume)")
+_BROUGHT = re.compile(r"name|(from_)?snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume)")
 """Fields that name what a task can make: VMs, snapshots, images and volumes."""
 
 

@@ -231,7 +231,7 @@ def _request(params, check_mode):
     }
     if params["stop_timeout"] is not None:
         request["stop_timeout_seconds"] = params["stop_timeout"]
-    for option in ("clone_of", "new_name", "tenant", "new_tenant"):
+    for option in ("clone_of", "from_snapshot", "new_name", "tenant", "new_tenant"):
         if params[option] is not None:
             request[option] = params[option]
     if params["node"] is not None and params["state"] != "absent":

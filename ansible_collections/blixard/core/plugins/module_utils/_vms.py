@@ -133,7 +133,7 @@ def _no_cluster(client: Client, result: dict) -> bool:
 def _apply(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
     try:
         if options["state"] == "absent":
-            options = dict(options, clone_of=None)
+            options = dict(options, clone_of=None, from_snapshot=None)
         elif selector and options["labels"] is None:
             # The API replaces all labels, and a task that sets none must not remove any.
             found = info(client, {"name": options["name"], "node": None, "labels": None})["vms"]

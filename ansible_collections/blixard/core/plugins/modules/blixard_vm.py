@@ -344,14 +344,21 @@ options:
     version_added: "0.5.0"
   clone_of:
     description:
-      - Name of a VM that is off. Where O(name) does not exist, it is made like that VM, with a copy
-        of its disk and an identity of its own. The other options say what is to differ. They
+      - Name of a VM. Where O(name) does not exist, it is made like that VM, with copies
+        of its disks and an identity of its own. The other options say what is to differ. They
         cannot say another image, nor a smaller disk.
-      - The other VM cannot start while its disk is copied. A long copy needs a longer
-        O(wait_timeout).
+      - A guest that runs goes on, and its disks are copied as they were at one moment. One that is
+        off cannot start until they are. A long copy needs a longer O(wait_timeout).
+      - The copy of volume V(data) for VM V(web2) is V(data-web2), that of V(web1-data) of VM
+        V(web1) is V(web2-data). With O(disks), only the copies that it names are made.
+      - Clusters older than 0.9.0 clone only a VM that is off and has neither volumes nor snapshots.
       - Where O(name) exists, this option says nothing.
     type: str
     version_added: "0.2.0"
+  from_snapshot:
+    description: Name of the snapshot of O(clone_of) whose disks the clone gets.
+    type: str
+    version_added: "0.9.0"
   new_name:
     description:
       - Renames the VM O(name). Where that is gone and a VM of this name is there, it was renamed

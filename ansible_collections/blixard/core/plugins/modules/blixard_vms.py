@@ -210,6 +210,10 @@ options:
       clone_of:
         description: See O(blixard.core.blixard_vm#module:clone_of).
         type: str
+      from_snapshot:
+        description: See O(blixard.core.blixard_vm#module:from_snapshot).
+        type: str
+        version_added: "0.9.0"
   vms:
     description: The VMs. Work on them begins in this order.
     type: list

@@ -1,0 +1,283 @@
+"""The disks of a running guest at one moment, by libvirt's backup job.
+
+Every function blocks and may raise libvirtError; each takes a ``virConnect`` first.
+
+QEMU begins the job for all disks in one transaction, and from then on copies each block before the
+guest overwrites it. The guest's file systems are frozen for that beginning alone. A note at the
+running domain, written before anything is done to it, tells whoever comes after a crash what is
+left to undo; it goes with the guest's process, as the frost and the job do.
+
+Source: https://libvirt.org/formatbackup.html
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+
+import libvirt
+import libvirt_qemu
+
+from blixard.model.errors import BlixardError, Code
+from blixard.vm.cloning import no_snapshot
+from blixard.vm.copying import IS_SAVED, not_to_copy
+from blixard.vm.files import PARTIAL_SUFFIX
+from blixard.vm.libvirt.agent import ANSWER_SECONDS
+from blixard.vm.libvirt.definitions import mark_of
+from blixard.vm.libvirt.disks_xml import target
+from blixard.vm.libvirt.errors import is_no_domain, is_no_metadata, is_no_snapshot, is_wrong_state
+from blixard.vm.libvirt.lookup import definition_of, look_up
+from blixard.vm.libvirt.saved import is_saved
+from blixard.vm.original import Original
+
+NAMESPACE = "https://blixard.dev/xmlns/copy/1"
+FREEZE_SECONDS = 60
+"""A guest writes out all that it holds back before it says that it is frozen."""
+TIMEOUT_SECONDS = 300.0
+"""Of a call that waits for the guest's agent several times."""
+
+_ELEMENT = libvirt.VIR_DOMAIN_METADATA_ELEMENT
+_LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
+_END_SECONDS = 30.0
+_ASK_AGAIN_SECONDS = 0.05
+
+_log = logging.getLogger(__name__)
+
+
+class Source(NamedTuple):
+    """A domain whose disks are to be copied, as it was found.
+
+    `boot` is libvirt's number of the running guest, None where it is off. `written` are the disks
+    that this guest can write, or that are in the snapshot that was asked for: path -> name in the
+    domain. `snapshots` are the names of all that it has.
+    """
+
+    root: str
+    boot: int | None
+    written: Mapping[str, str]
+    snapshots: frozenset[str]
+
+
+def look(connect: Any, /, *, original: Original, owner: str) -> Source:
+    """Raises FAILED_PRECONDITION where the domain or the snapshot is not there, or it is saved."""
+    domain = _domain(connect, original.uuid, owner)
+    if domain is None:
+        raise not_to_copy(original.uuid, "is not there")
+    on = domain.isActive()
+    if original.snapshot:
+        try:
+            snapshot = _parsed(domain.snapshotLookupByName(original.snapshot).getXMLDesc())
+        except libvirt.libvirtError as error:
+            if is_no_snapshot(error):
+                raise no_snapshot(original) from error
+            raise
+        written = _written(snapshot, "domain/")
+    elif not on and is_saved(domain):
+        raise not_to_copy(original.uuid, IS_SAVED)
+    else:
+        written = _written(_parsed(domain.XMLDesc()))
+    return Source(
+        root=definition_of(domain).disk_path,
+        boot=domain.ID() if on else None,
+        written=written,
+        snapshots=frozenset(domain.snapshotListNames()),
+    )
+
+
+def begin(connect: Any, /, *, uuid: str, owner: str, boot: int, files: Mapping[str, str]) -> None:
+    """Begin to copy disks, by their names in the domain, into new files that stand alone.
+
+    The guest is thawed before this returns, if its agent answers; `settle` sees to it otherwise.
+    Raises CONFLICT where it is not the guest that was found.
+    """
+    domain = _running(connect, uuid, owner, boot)
+    frozen = bool(_noted(domain))
+    freeze = not frozen and _is_thawed(domain)
+    _note(domain, frozen=frozen or freeze)
+    try:
+        if freeze:
+            _freeze(domain)
+        domain.backupBegin(backup_xml(files), None, 0)
+    finally:
+        if frozen or freeze:
+            try:
+                _thaw(domain)
+            except libvirt.libvirtError as error:
+                _log.warning("domain %s is not thawed yet: %s", uuid, error)
+
+
+def backup_xml(files: Mapping[str, str]) -> str:
+    """The job for these disks, and no others. Pure."""
+    root = Element("domainbackup", mode="push")
+    disks = SubElement(root, "disks")
+    for name, path in files.items():
+        disk = SubElement(disks, "disk", name=name, backup="yes", type="file")
+        SubElement(disk, "target", file=path)
+        SubElement(disk, "driver", type="qcow2")
+    return tostring(root, encoding="unicode")
+
+
+def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int, int] | None:
+    """The bytes done and the bytes in all; None once the copies are whole.
+
+    Raises CONFLICT where the guest went off or somebody ended the job, FAILED_PRECONDITION where
+    it failed.
+    """
+    domain = _running(connect, uuid, owner, boot)
+    try:
+        job = domain.jobStats()
+        if job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP:
+            return job.get("disk_processed", 0), job.get("disk_total", 0)
+        job = domain.jobStats(libvirt.VIR_DOMAIN_JOB_STATS_COMPLETED)
+    except libvirt.libvirtError:
+        _running(connect, uuid, owner, boot)  # that it went off says more
+        raise
+    ours = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
+    if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
+        return None
+    _running(connect, uuid, owner, boot)
+    if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
+        why = job.get("errmsg", "it does not say why")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"QEMU could not copy the disks of domain {uuid}: {why}"
+        )
+    raise BlixardError(Code.CONFLICT, f"somebody ended the copy of the disks of domain {uuid}")
+
+
+def unsettled(connect: Any, /, *, owner: str) -> list[str]:
+    """The UUIDs of our running guests that bear a note."""
+    found = []
+    for domain in connect.listAllDomains(libvirt.VIR_CONNECT_LIST_DOMAINS_ACTIVE):
+        try:
+            if _noted(domain) is not None and (mark := mark_of(domain)) and mark.owner == owner:
+                found.append(domain.UUIDString())
+        except libvirt.libvirtError as error:
+            if not is_no_domain(error):
+                raise
+    return found
+
+
+def settle(connect: Any, /, *, uuid: str, owner: str, end: bool) -> bool:
+    """Thaw a guest that we froze; with `end`, also end our job. Whether it is thawed.
+
+    Raises UNAVAILABLE where the job does not end.
+    """
+    domain = _domain(connect, uuid, owner)
+    frozen = None if domain is None else _noted(domain)
+    if frozen is None:
+        return True
+    try:
+        if frozen:
+            _thaw(domain)
+            frozen = False
+    except libvirt.libvirtError as error:
+        _log.warning("domain %s is not thawed yet: %s", uuid, error)
+    try:
+        if end:
+            _end_job(domain)
+        if end and not frozen:
+            domain.setMetadata(_ELEMENT, None, None, NAMESPACE, _LIVE)
+    except libvirt.libvirtError:
+        if domain.isActive():
+            raise
+        return True
+    return not frozen
+
+
+def _domain(connect: Any, uuid: str, owner: str) -> Any:
+    found = look_up(connect, uuid, owner)
+    return None if found is None or found.mark is None else found.domain
+
+
+def _running(connect: Any, uuid: str, owner: str, boot: int) -> Any:
+    domain = _domain(connect, uuid, owner)
+    if domain is None or domain.ID() != boot:
+        raise BlixardError(Code.CONFLICT, f"domain {uuid} went off while its disks were copied")
+    return domain
+
+
+def _written(root: Element, below: str = "") -> dict[str, str]:
+    found = {}
+    for disk in root.iterfind(f"{below}devices/disk"):
+        source = disk.find("source")
+        if source is not None and disk.find("readonly") is None:
+            found[source.get("file", "")] = target(disk)
+    return found
+
+
+def _parsed(xml: str) -> Element:
+    return fromstring(xml)  # noqa: S314 - libvirtd's own answer
+
+
+def _noted(domain: Any) -> bool | None:
+    """Whether the note says that the guest may be frozen; None without one."""
+    try:
+        text = domain.metadata(_ELEMENT, NAMESPACE, _LIVE)
+    except libvirt.libvirtError as error:
+        if is_no_metadata(error) or is_wrong_state(error):
+            return None
+        raise
+    return _parsed(text).get("frozen") == "yes"
+
+
+def _note(domain: Any, *, frozen: bool) -> None:
+    text = tostring(Element("copy", frozen="yes" if frozen else "no"), encoding="unicode")
+    domain.setMetadata(_ELEMENT, text, "blixard-copy", NAMESPACE, _LIVE)
+
+
+def _ask(domain: Any, command: str, seconds: int) -> str:
+    said: str = libvirt_qemu.qemuAgentCommand(domain, json.dumps({"execute": command}), seconds, 0)
+    return said
+
+
+def _is_thawed(domain: Any) -> bool:
+    """Whether an agent answers, and nobody else has frozen the guest: it is theirs to thaw then."""
+    if domain.state()[0] != libvirt.VIR_DOMAIN_RUNNING:
+        return False
+    try:
+        return '"thawed"' in _ask(domain, "guest-fsfreeze-status", ANSWER_SECONDS)
+    except libvirt.libvirtError as error:
+        _log.info("domain %s is copied without its guest agent: %s", domain.name(), error)
+        return False
+
+
+def _freeze(domain: Any) -> None:
+    try:
+        _ask(domain, "guest-fsfreeze-freeze", FREEZE_SECONDS)
+    except libvirt.libvirtError as error:
+        _log.warning("domain %s is copied as after a power cut: %s", domain.name(), error)
+
+
+def _thaw(domain: Any) -> None:
+    _ask(domain, "guest-fsfreeze-thaw", ANSWER_SECONDS)
+    _note(domain, frozen=False)
+
+
+def _has_our_job(domain: Any) -> bool:
+    try:
+        job = _parsed(domain.backupGetXMLDesc())
+    except libvirt.libvirtError as error:
+        if error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_BACKUP:
+            return False
+        raise
+    files = (one.get("file", "") for one in job.iterfind("disks/disk/target"))
+    return any(file.endswith(f".qcow2{PARTIAL_SUFFIX}") for file in files)
+
+
+def _end_job(domain: Any) -> None:
+    """Returns when libvirt has let go of the files: it removes them at the very end."""
+    if not _has_our_job(domain):
+        return
+    try:
+        domain.abortJob()
+    except libvirt.libvirtError as error:
+        _log.info("the copy of domain %s may just have ended: %s", domain.name(), error)
+    until = time.monotonic() + _END_SECONDS
+    while _has_our_job(domain):
+        if time.monotonic() > until:
+            raise BlixardError(Code.UNAVAILABLE, f"the copy of {domain.name()} does not end")
+        time.sleep(_ASK_AGAIN_SECONDS)  # this connection is its own, and hears of no events

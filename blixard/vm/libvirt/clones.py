@@ -1,0 +1,218 @@
+"""Backend.clone_disks of the libvirt backend: of a guest that runs, is off, or of a snapshot."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError, Code
+from blixard.vm import cloning, rewriting
+from blixard.vm.backend import Domain, Overlay, Proceed
+from blixard.vm.cloning import Step, check_room, taken_bytes
+from blixard.vm.copying import copy_file
+from blixard.vm.files import PRIVATE_MODE, commit_partial, partial_path
+from blixard.vm.libvirt import backups
+from blixard.vm.libvirt.apart import Apart
+from blixard.vm.libvirt.backups import Source
+from blixard.vm.libvirt.connection import Connection
+from blixard.vm.original import Original
+from blixard.vm.overlay import inspect_overlay
+from blixard.vm.serial import SerialWork
+
+POLL_SECONDS = 0.25
+SETTLE_AGAIN_SECONDS = 5.0
+LAST_BYTES = 256 << 20
+"""With less room than this a job is ended: a guest's write waits for the copy of the old block."""
+
+_SCRATCH = "copy.qcow2"
+
+_log = logging.getLogger(__name__)
+
+
+class Clones:
+    """Copies disks, one clone of a domain after the other, and leaves no guest frozen.
+
+    :param serial: the domains' turns. One that is off keeps its turn while it is copied, so that a
+        start waits; a running one has it only while it is frozen, and can be stopped meanwhile.
+    """
+
+    def __init__(
+        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str
+    ) -> None:
+        self._connection = connection
+        self._guests = guests
+        self._serial = serial
+        self._owner = owner
+        self._copies = SerialWork()
+        self._jobs: set[str] = set()
+        self._settling: asyncio.Task[None] | None = None
+        self._again = False
+
+    def settle(self) -> None:
+        """Undo, in the background, what a daemon or a libvirtd that ended has left at guests."""
+        self._again = True
+        if self._settling is None or self._settling.done():
+            self._settling = spawn(self._settle_all(), name="thaw", on_failure=_defect)
+
+    async def close(self) -> None:
+        """Leave the rest to the next daemon."""
+        if self._settling is not None:
+            self._settling.cancel()
+            await asyncio.wait({self._settling})
+
+    async def clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+        """As Backend.clone_disks."""
+        return await self._copies.run(original.uuid, self._clone(domain, original, proceed))
+
+    async def _clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+        if await cloning.is_made(domain, inspect_overlay):
+            return True
+        await self._settle(original.uuid)  # an earlier job would go on to write these files
+        found = await self._look(original)
+        root = Path(found.root)
+        await asyncio.to_thread(cloning.check_files, root, domain, original, inspect_overlay)
+        way = self._at_rest if original.snapshot or found.boot is None else self._running
+        work = cloning.all_or_none(domain, original, partial(way, domain, original, found, proceed))
+        if original.snapshot or found.boot is not None:
+            return await work
+        return await self._serial.run(original.uuid, work)
+
+    async def _look(self, original: Original) -> Source:
+        look = partial(backups.look, original=original, owner=self._owner)
+        return await self._guests.call(f"look at the disks of domain {original.uuid}", look)
+
+    async def _at_rest(
+        self, domain: Domain, original: Original, found: Source, proceed: Proceed
+    ) -> bool:
+        """Disks that nobody writes, or a snapshot: no guest writes that, though it does its file."""
+        scratch = Path(domain.directory, _SCRATCH)
+
+        async def unchanged() -> None:
+            now = await self._look(original)
+            if now.snapshots != found.snapshots or not (original.snapshot or now.boot is None):
+                message = f"domain {original.uuid} changed while its disks were copied"
+                raise BlixardError(Code.CONFLICT, message)
+
+        async def extract(copy: Path, on: Overlay | None, told: Proceed) -> bool:
+            await unchanged()
+            return await rewriting.extract(scratch, copy, told, snapshot=original.snapshot, on=on)
+
+        await unchanged()
+        files = {**original.volumes, found.root: domain.overlay.path}
+        sizes = await asyncio.to_thread(lambda: {path: taken_bytes(Path(path)) for path in files})
+        steps: list[tuple[int, Step]] = []
+        twice = 0
+        for path, copy in files.items():
+            size = sizes[path]
+            if found.snapshots and path in found.written:
+                on = domain.overlay if path == found.root else None
+                quiet = not original.snapshot
+                steps.append((size, partial(copy_file, Path(path), scratch, quiet=quiet)))
+                steps.append((size, partial(extract, Path(copy), on)))
+                twice = max(twice, size)
+            else:
+                steps.append((size, partial(copy_file, Path(path), Path(copy))))
+        needed = sum(sizes.values()) + twice
+        await asyncio.to_thread(check_room, scratch.parent, needed, original.spare_bytes)
+        return await cloning.in_turn(steps, proceed)
+
+    async def _running(
+        self, domain: Domain, original: Original, found: Source, proceed: Proceed
+    ) -> bool:
+        """The job writes the root disk with its base, which is then taken out again."""
+        scratch = Path(domain.directory, _SCRATCH)
+        paths = (found.root, domain.overlay.base_path, *original.volumes)
+        sizes = await asyncio.to_thread(lambda: {path: taken_bytes(Path(path)) for path in paths})
+        needed = sum(sizes.values()) + sizes[found.root]
+        await asyncio.to_thread(check_room, scratch.parent, needed, original.spare_bytes)
+        if found.root not in found.written:
+            message = f"domain {original.uuid} does not run on its disk {found.root}"
+            raise BlixardError(Code.FAILED_PRECONDITION, message)
+        files = {found.written[found.root]: scratch}
+        others: list[tuple[int, Step]] = []
+        for path, copy in original.volumes.items():
+            if path in found.written:
+                files[found.written[path]] = Path(copy)
+            else:
+                others.append((sizes[path], partial(copy_file, Path(path), Path(copy))))
+        assert found.boot is not None
+        job = partial(self._job, original.uuid, found.boot, files)
+        steps: list[tuple[int, Step]] = [
+            (sum(sizes.values()) - sum(size for size, _ in others), job),
+            *others,
+            (sizes[found.root], partial(rewriting.thin, scratch, domain.overlay)),
+        ]
+        return await cloning.in_turn(steps, proceed)
+
+    async def _job(self, uuid: str, boot: int, files: dict[str, Path], proceed: Proceed) -> bool:
+        guest = {"uuid": uuid, "owner": self._owner, "boot": boot}
+        partials = {name: str(partial_path(path)) for name, path in files.items()}
+        operation = f"copy the disks of domain {uuid}"
+        begin = partial(backups.begin, files=partials, **guest)
+        self._jobs.add(uuid)
+        try:
+            call = self._guests.call(operation, begin, timeout_seconds=backups.TIMEOUT_SECONDS)
+            await self._serial.run(uuid, call)
+            self.settle()  # where the agent did not answer the thaw
+            while far := await self._guests.call(operation, partial(backups.progress, **guest)):
+                if not await proceed(*far):
+                    return False
+                for directory in {path.parent for path in files.values()}:
+                    await asyncio.to_thread(check_room, directory, 0, LAST_BYTES)
+                await asyncio.sleep(POLL_SECONDS)  # libvirt tells of the end, and of no progress
+        finally:
+            self._jobs.discard(uuid)
+            with suppress(BlixardError):
+                await self._settle(uuid)
+            self.settle()
+        for path in files.values():
+            await in_thread(partial(_take, path))
+        return True
+
+    async def _settle(self, uuid: str) -> bool:
+        """Whether the guest is thawed; a job that nobody waits for is ended."""
+
+        async def in_its_turn() -> bool:
+            settle = partial(
+                backups.settle, uuid=uuid, owner=self._owner, end=uuid not in self._jobs
+            )
+            return await self._guests.call(
+                f"thaw domain {uuid}", settle, timeout_seconds=backups.TIMEOUT_SECONDS
+            )
+
+        return await self._serial.run(uuid, in_its_turn(), cut=True)
+
+    async def _settle_all(self) -> None:
+        find = partial(backups.unsettled, owner=self._owner)
+        while self._again:
+            self._again = False
+            try:
+                uuids = await self._connection.call("look for frozen guests", find)
+            except BlixardError as error:
+                if error.code is not Code.UNAVAILABLE:
+                    _log.warning("cannot look for frozen guests: %s", error)
+                continue  # this is called again when libvirtd is back
+            if not all(await asyncio.gather(*map(self._try_to_settle, uuids))):
+                self._again = True
+                await asyncio.sleep(SETTLE_AGAIN_SECONDS)
+
+    async def _try_to_settle(self, uuid: str) -> bool:
+        try:
+            return await self._settle(uuid)
+        except BlixardError as error:
+            _log.warning("what a copy left at domain %s is not undone yet: %s", uuid, error)
+            return False
+
+
+def _take(path: Path) -> None:
+    partial_path(path).chmod(PRIVATE_MODE)
+    commit_partial(path)
+
+
+def _defect(error: BaseException) -> None:
+    _log.error("thawing guests failed on a defect", exc_info=error)
