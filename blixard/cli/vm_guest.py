@@ -19,6 +19,8 @@ from blixard.cli.options import command
 from blixard.cli.progress import transferring
 from blixard.cli.session import Session
 from blixard.cli.values import mapping, seconds
+from blixard.client.directories import DirectoryCopy
+from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import CopyFromVmReply, CopyToVmReply, ExecInVmReply
 from blixard.model.sizes import format_bytes
 
@@ -26,6 +28,7 @@ FAILURE = 255
 """Exit code of ``exec`` where the program did not run or its end is unknown; as ssh's."""
 
 SIGNALLED = 128
+_LEFT_OUT_SHOWN = 20
 _STDIN_MAX = (1 << 20) + 1  # one more than is allowed, so that the daemon says so
 
 _IN_GUEST = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?):(/.*)", re.DOTALL)
@@ -102,16 +105,19 @@ def _joined(kept: ExecInVmReply, item: ExecInVmReply) -> ExecInVmReply:
 
 async def cp(
     session: Session,
-    source: Annotated[str, typer.Argument(metavar="SOURCE", help="FILE, or NAME:/PATH in a VM.")],
-    target: Annotated[str, typer.Argument(metavar="TARGET", help="NAME:/PATH in a VM, or FILE.")],
+    source: Annotated[str, typer.Argument(metavar="SOURCE", help="PATH, or NAME:/PATH in a VM.")],
+    target: Annotated[str, typer.Argument(metavar="TARGET", help="NAME:/PATH in a VM, or PATH.")],
     mode: Annotated[
         str, typer.Option(metavar="OCTAL", help="Permissions in the VM. Default: the file's.")
     ] = "",
+    recursive: Annotated[
+        bool, typer.Option("--recursive", "-r", help="Copy a directory with all that is in it.")
+    ] = False,
 ) -> None:
-    """Copy a file into a VM or out of one, through its guest agent.
+    """Copy a file or a directory into a VM or out of one, through its guest agent.
 
     A target that ends with / , or is a directory here, keeps the source's name. A file that is
-    there is replaced, once all of the new one has arrived.
+    there is replaced, once all of the new one has arrived; a directory keeps what else is in it.
 
     Example: blixard vm cp site.conf web1:/etc/nginx/conf.d/
     """
@@ -121,6 +127,15 @@ async def cp(
             "one side is a file here, the other NAME:/PATH in a VM", param_hint="SOURCE TARGET"
         )
     permissions = _mode(mode)
+    if there is not None and await asyncio.to_thread(Path(source).is_dir):
+        if not recursive:
+            raise typer.BadParameter(f"{source} is a directory: add -r", param_hint="SOURCE")
+        if mode:
+            raise typer.BadParameter("only for a file, not a directory", param_hint="--mode")
+        await _directory_to(session, source, there)
+        return
+    if here is not None and recursive and not mode and await _directory_from(session, here, target):
+        return
     reply: CopyToVmReply | CopyFromVmReply
     if there is not None:
         path = there.path + Path(source).name if there.path.endswith("/") else there.path
@@ -147,6 +162,51 @@ async def cp(
         session.note(f"VM {session.vm} has no sha256sum: its side of the copy is not verified")
     size = format_bytes(reply.size_bytes)
     session.result(reply, f"{source} is in {target} ({size}, sha256 {reply.sha256})")
+
+
+async def _directory_to(session: Session, source: str, there: _Place) -> None:
+    session.vm, path = there.name, there.path
+    if path.endswith("/"):
+        path += _last_name(source)
+    target = f"{there.name}:{path}"
+    with transferring(target, quiet=session.settings.quiet) as report:
+        copy = await session.client.copy_directory_to_vm(source, there.name, path, progress=report)
+    _tell(session, copy, source, target)
+
+
+async def _directory_from(session: Session, here: _Place, target: str) -> bool:
+    """False, and nothing is done, where the source is a file."""
+    session.vm, local = here.name, Path(target)
+    if target.endswith("/") or await asyncio.to_thread(local.is_dir):
+        local /= _last_name(here.path)
+    try:
+        with transferring(str(local), quiet=session.settings.quiet) as report:
+            copy = await session.client.copy_directory_from_vm(
+                here.name, here.path, local, progress=report
+            )
+    except BlixardError as error:
+        if (error.code, error.field) == (Code.INVALID_ARGUMENT, "directory"):
+            return False
+        raise
+    _tell(session, copy, f"{here.name}:{here.path}", str(local))
+    return True
+
+
+def _last_name(path: str) -> str:
+    """What a directory is called in its target; '' for ``DIR/.``, which is what is in it."""
+    name = posixpath.basename(path.rstrip("/"))
+    return "" if name in {".", ".."} else name
+
+
+def _tell(session: Session, copy: DirectoryCopy, source: str, target: str) -> None:
+    for why in copy.left_out[:_LEFT_OUT_SHOWN]:
+        session.note(f"left out: {why}")
+    if (more := len(copy.left_out) - _LEFT_OUT_SHOWN) > 0:
+        session.note(f"left out: {more} more, which -o json lists")
+    if not copy.verified:
+        session.note(f"VM {session.vm} has no sha256sum: its side of the copy is not verified")
+    files = f"{copy.files} file{'' if copy.files == 1 else 's'}"
+    session.result(copy, f"{source} is in {target} ({files}, {format_bytes(copy.size_bytes)})")
 
 
 class _Place(NamedTuple):

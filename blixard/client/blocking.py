@@ -128,6 +128,8 @@ class Client:
     exec_vm = _iterating(AsyncClient.exec_vm)
     copy_to_vm = _blocking(AsyncClient.copy_to_vm)
     copy_from_vm = _blocking(AsyncClient.copy_from_vm)
+    copy_directory_to_vm = _blocking(AsyncClient.copy_directory_to_vm)
+    copy_directory_from_vm = _blocking(AsyncClient.copy_directory_from_vm)
     open_display = _iterating(AsyncClient.open_display)
 
     migrate_vm = _blocking(AsyncClient.migrate_vm)

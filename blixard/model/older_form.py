@@ -9,6 +9,7 @@ from __future__ import annotations
 _EMPTY_ENDS = (
     b',"networks":[],"dry_run":false}',
     b',"given":[]}',
+    b',"directory":""}',
     b',"from_snapshot":""}',
     b',"from_index":0}',
     b',"home":""}',

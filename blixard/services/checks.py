@@ -100,6 +100,8 @@ _TOGETHER: Mapping[type, Callable[[Any], None]] = {
     r.ShareVmImageRequest: image_sources.check_import,
     r.UploadVmImageRequest: image_sources.check_upload,
     r.FetchVmImageRequest: image_sources.check_fetch,
+    r.CopyToVmRequest: guest_checks.one_place,
+    r.CopyFromVmRequest: guest_checks.one_place,
     r.ApplyVmImageRequest: _apply_image,
     r.GetVmImageRequest: _get_image,
     r.PrefetchVmImageRequest: checks_images.some_nodes,

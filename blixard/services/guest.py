@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from pathlib import PurePosixPath
 
 from blixard.model import command as c
 from blixard.model import requests as r
@@ -59,19 +60,22 @@ def exec_item(output: GuestOutput | GuestExit) -> r.ExecInVmReply:
 
 
 async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmReply:
-    """The call's body as a file of the guest.
+    """The call's body as a file of the guest, or unpacked in a directory.
 
     :raises BlixardError: see GuestAgents.write_to_guest; INVALID_ARGUMENT where what arrives is
         not what the request says.
     """
     body = ctx.call.body
     assert body is not None
-    record = await _begin(ctx, request.name, f"path={request.path}")
-    lost = f"whether {request.path} is whole there is not known; copy it again"
+    record = await _begin(ctx, request.name, _subject(request))
+    lost = f"whether {request.path or request.directory} is whole there is not known; copy it again"
+    guests, body = ctx.core.guests(), _as_declared(request, body)
     async with minding_moves(ctx.core, record, lost):
-        file = await ctx.core.guests().write_to_guest(
-            record.uuid, request.path, request.mode or FILE_MODE, _as_declared(request, body)
-        )
+        if request.directory:
+            file = await guests.write_directory(record.uuid, _directory(request), body)
+        else:
+            mode = request.mode or FILE_MODE
+            file = await guests.write_to_guest(record.uuid, request.path, mode, body)
     return r.CopyToVmReply(
         size_bytes=file.size_bytes, mode=file.mode, sha256=file.sha256, verified=file.verified
     )
@@ -84,13 +88,25 @@ async def copy_from_vm(
 
     :raises BlixardError: see GuestAgents.read_from_guest.
     """
-    record = await _begin(ctx, request.name, f"path={request.path}")
+    record = await _begin(ctx, request.name, _subject(request))
+    guests = ctx.core.guests()
+    read = guests.read_directory if request.directory else guests.read_from_guest
+    path = request.path or _directory(request)
     async with (
-        minding_moves(ctx.core, record, f"{request.path} did not come whole; copy it again"),
-        aclosing(ctx.core.guests().read_from_guest(record.uuid, request.path)) as parts,
+        minding_moves(ctx.core, record, f"{path} did not come whole; copy it again"),
+        aclosing(read(record.uuid, path)) as parts,
     ):
         async for part in parts:
             yield copy_item(part)
+
+
+def _subject(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
+    return f"directory={request.directory}" if request.directory else f"path={request.path}"
+
+
+def _directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
+    """Without what may follow its name: ``/etc/`` and ``/etc/.`` are ``/etc``."""
+    return str(PurePosixPath(request.directory))
 
 
 def copy_item(part: GuestFile | bytes) -> r.CopyFromVmReply:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from blixard.model import requests as r
 from blixard.model import validate as v
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule
+from blixard.model.rule import Rule, optional
 from blixard.vm.agent import ARGUMENTS_BYTES_MAX, STDIN_BYTES_MAX
 
 EXEC_SECONDS_MAX = 24 * 3600
@@ -49,11 +49,31 @@ def _file(value: str, field: str) -> None:
         raise invalid(field, f"{v.shown(value)} is not the absolute path of a file")
 
 
+def _directory(value: str, field: str) -> None:
+    v.text(field, value, PATH_BYTES_MAX)
+    if not value.startswith("/"):
+        raise invalid(field, f"{v.shown(value)} is not the absolute path of a directory")
+
+
 COMMAND = Rule(_command, {"minItems": 1}, required=True)
 ENVIRONMENT = Rule(_environment, {"propertyNames": {"pattern": f"^{_VARIABLE.pattern}$"}})
 STDIN = Rule(_stdin, {"maxLength": -(-STDIN_BYTES_MAX // 3) * 4})  # in base64
 MODE = Rule(_mode, {"minimum": 0, "maximum": MODE_MAX})
 FILE = Rule(_file, {"not": {"pattern": r"/\.{0,2}$"}, **v.absolute(PATH_BYTES_MAX)}, required=True)
+PLACE = {
+    "path": optional(FILE),
+    "directory": optional(Rule(_directory, v.absolute(PATH_BYTES_MAX))),
+}
+
+
+def one_place(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> None:
+    """A copy is of a file or of a directory. :raises BlixardError: INVALID_ARGUMENT."""
+    if not request.directory:
+        _file(request.path, "path")
+    elif request.path:
+        raise invalid("directory", "does not go together with path")
+    elif isinstance(request, r.CopyToVmRequest) and request.mode:
+        raise invalid("mode", "is for a file: those in a directory have the archive's")
 
 
 def arguments(request: r.ExecInVmRequest) -> None:

@@ -11,6 +11,8 @@ from typing import Protocol
 
 import msgspec
 
+from blixard.model.errors import BlixardError, invalid
+
 MIB = 1 << 20
 
 STDIN_BYTES_MAX = MIB
@@ -73,6 +75,11 @@ class GuestFile(msgspec.Struct, frozen=True, kw_only=True):
     verified: bool = False
 
 
+def no_directory(path: str, name: str) -> BlixardError:
+    """The refusal of a path in VM `name` at which there is something else."""
+    return invalid("directory", f"{path} in VM {name} is not a directory")
+
+
 class GuestAgents(Protocol):
     """What an agent in a guest makes possible; a part of ``Backend``.
 
@@ -110,5 +117,22 @@ class GuestAgents(Protocol):
 
         What is appended meanwhile is left out. Raises NOT_FOUND, field ``path``, where there is
         none; FAILED_PRECONDITION where it is no regular file, or its content changed meanwhile.
+        """
+        ...
+
+    async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
+        """Unpack a tar archive in a directory of the guest, once all of it is there; the archive.
+
+        The directory is made where it is missing. Files that are there are replaced, others stay.
+        Raises, with field ``directory``: INVALID_ARGUMENT where something else is at the path;
+        FAILED_PRECONDITION where it cannot be done, or a directory would replace something else or
+        the reverse, and then nothing is changed. And what ``body`` raises.
+        """
+        ...
+
+    def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
+        """As read_from_guest, of a tar archive of a directory. Its names are the guest's word.
+
+        Raises, with field ``directory``: NOT_FOUND, and INVALID_ARGUMENT where it is none.
         """
         ...

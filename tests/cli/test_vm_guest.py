@@ -123,3 +123,21 @@ async def test_what_cannot_be_copied(run: Run, tmp_path: Path) -> None:
 async def test_the_agent_is_shown(run: Run, cluster: MemoryCluster) -> None:
     cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"), status=VmStatus(agent_connected=True))
     assert " guest agent  connected\n" in (await run("vm", "show", "web1")).out
+
+
+async def test_a_directory_goes_in_and_comes_out(run: Run, tmp_path: Path) -> None:
+    site, out = tmp_path / "site", tmp_path / "out"
+    (site / "css").mkdir(parents=True)
+    out.mkdir()
+    (site / "css" / "main.css").write_text("body")
+    (site / "logs").symlink_to("/var/log")
+    ran = await run("vm", "cp", str(site), "web1:/var/")
+    assert (ran.code, "add -r" in ran.err) == (2, True)
+    ran = await run("vm", "cp", "-r", str(site), "web1:/var/")
+    assert ran.out == f"{site} is in web1:/var/site (2 files, 4 B)\n"
+    ran = await run("vm", "cp", "-r", "web1:/var/site/", str(out))
+    assert "left out: 'logs' is a link to '/var/log'" in ran.err
+    assert (await run("vm", "cp", "-r", "web1:/var/site/css/.", str(out))).code == 0
+    assert (await run("vm", "cp", "-r", "web1:/var/site/css/main.css", str(out / "one"))).code == 0
+    found = sorted(str(path.relative_to(out)) for path in out.rglob("*"))
+    assert found == ["main.css", "one", "site", "site/css", "site/css/main.css"]

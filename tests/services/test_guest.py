@@ -225,3 +225,20 @@ async def test_malformed_requests_name_their_field(
             async for _ in on.stream(key, request_):
                 pass
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
+
+
+async def test_a_directory_is_copied_as_an_archive(on: InProcessNode) -> None:
+    await put(on, b"text")
+    request = r.CopyFromVmRequest(name="web1", directory="/root/")
+    archive = b"".join([item.data async for item in on.stream("VmService/CopyFromVm", request)])
+    await put(on, archive, path="", directory="/var/home/.")
+    assert b"".join(item.data for item in await take(on, "/var/home/x")) == b"text"
+    for wrong, field in (
+        ({"directory": "/var"}, "directory"),
+        ({"path": "", "directory": "var"}, "directory"),
+        ({"path": "", "directory": "/var", "mode": 0o600}, "mode"),
+        ({"path": ""}, "path"),
+    ):
+        with pytest.raises(BlixardError) as caught:
+            await put(on, archive, **wrong)
+        assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)

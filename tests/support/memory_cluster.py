@@ -94,7 +94,9 @@ class MemoryCluster:
             async for output in self.guests.run_in_guest(call.request.name, command):
                 yield exec_item(output)
         elif call.method.name == "CopyFromVm":
-            async for part in self.guests.read_from_guest(call.request.name, call.request.path):
+            directory = call.request.directory.rstrip("/.")
+            read = self.guests.read_directory if directory else self.guests.read_from_guest
+            async for part in read(call.request.name, directory or call.request.path):
                 yield copy_item(part)
         elif call.method.name == "OpenVmConsole":
             async for chunk in self._typed_console(call):
@@ -345,7 +347,11 @@ class MemoryCluster:
     async def _copy_to(self, call: Call) -> Value:
         request = call.request
         assert isinstance(request, r.CopyToVmRequest) and call.body is not None
-        file = await self.guests.write_to_guest(request.name, request.path, request.mode, call.body)
+        guests, body = self.guests, call.body
+        if request.directory:
+            file = await guests.write_directory(request.name, request.directory, body)
+        else:
+            file = await guests.write_to_guest(request.name, request.path, request.mode, body)
         return r.CopyToVmReply(size_bytes=file.size_bytes, mode=file.mode, sha256=file.sha256)
 
     async def _display(self, call: Call) -> AsyncIterator[Value]:

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
+import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.client import directories
 from blixard.client.calls.base import Calls
 from blixard.client.guest import receive
 from blixard.client.upload import FileBody, Progress
@@ -138,6 +144,57 @@ class GuestCalls(Calls):
         items = self._items(r.CopyFromVmRequest(name=name, path=path), r.CopyFromVmReply)
         async with aclosing(items):
             return await receive(items, Path(target), overwrite=overwrite, progress=progress)
+
+    async def copy_directory_to_vm(
+        self,
+        source: str | os.PathLike[str],
+        name: str,
+        path: str,
+        *,
+        progress: Progress | None = None,
+    ) -> directories.DirectoryCopy:
+        """Make a directory of a guest have what a local one has; what else is in it stays.
+
+        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read.
+        """
+        place = Path(await in_thread(tempfile.mkdtemp, undo=shutil.rmtree))
+        try:
+            archive = place / "archive"
+            contents = await in_thread(lambda: directories.pack(Path(source), archive))
+            body = await asyncio.to_thread(FileBody, archive, progress)
+            request = r.CopyToVmRequest(name=name, directory=path, size_bytes=body.size_bytes)
+            reply = await self._send(request, r.CopyToVmReply, body)
+        finally:
+            await in_thread(lambda: shutil.rmtree(place))
+        return replace(contents, verified=reply.verified)
+
+    async def copy_directory_from_vm(
+        self,
+        name: str,
+        path: str,
+        target: str | os.PathLike[str],
+        *,
+        progress: Progress | None = None,
+    ) -> directories.DirectoryCopy:
+        """Make a local directory have what one of a guest has; what else is in it stays.
+
+        Nothing is written outside it, and links that could lead out of it are left out.
+
+        :raises BlixardError: as `directories.unpack`; INVALID_ARGUMENT with field ``directory``
+            where `path` is none.
+        """
+        local = Path(target)
+        place = await in_thread(lambda: directories.workplace(local), undo=shutil.rmtree)
+        try:
+            archive = place / "archive"
+            items = self._items(r.CopyFromVmRequest(name=name, directory=path), r.CopyFromVmReply)
+            async with aclosing(items):
+                reply = await receive(items, archive, overwrite=False, progress=progress)
+            await in_thread(lambda: archive.chmod(0o600))
+            contents = await in_thread(lambda: directories.unpack(archive, place, local))
+        finally:
+            await in_thread(lambda: shutil.rmtree(place))
+        return replace(contents, verified=reply.verified)
 
 
 async def _inputs(typed: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:

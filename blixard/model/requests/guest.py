@@ -79,13 +79,17 @@ class ExecInVmReply(Value, frozen=True):
 
 
 class CopyToVmRequest(Value, frozen=True):
-    """`mode` 0 means 0644. `size_bytes` and `sha256`, where given, bind what arrives."""
+    """`mode` 0 means 0644. `size_bytes` and `sha256`, where given, bind what arrives.
+
+    With `directory` in place of `path`, what arrives is a tar archive, and is unpacked there.
+    """
 
     name: str = ""
     path: str = ""
     mode: int = 0
     size_bytes: int = 0
     sha256: str = ""
+    directory: str = ""
 
 
 class CopyToVmReply(Value, frozen=True):
@@ -98,8 +102,11 @@ class CopyToVmReply(Value, frozen=True):
 
 
 class CopyFromVmRequest(Value, frozen=True):
+    """With `directory` in place of `path`, the file that comes is a tar archive of that."""
+
     name: str = ""
     path: str = ""
+    directory: str = ""
 
 
 class CopyFromVmReply(Value, frozen=True):

@@ -7,13 +7,22 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import io
 import posixpath
 import shlex
+import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from typing import NamedTuple
 
 from blixard.model.errors import BlixardError, Code
-from blixard.vm.agent import OUTPUT_BYTES_MAX, GuestCommand, GuestExit, GuestFile, GuestOutput
+from blixard.vm.agent import (
+    OUTPUT_BYTES_MAX,
+    GuestCommand,
+    GuestExit,
+    GuestFile,
+    GuestOutput,
+    no_directory,
+)
 from blixard.vm.qga.link import not_connected, not_running
 
 ENVIRONMENT = {"PATH": "/usr/bin:/bin", "HOME": "/root"}
@@ -26,6 +35,8 @@ _SPECIAL = {"/dev/null", "/dev/zero"}
 class _File(NamedTuple):
     content: bytes
     mode: int
+    kind: bytes = tarfile.REGTYPE
+    link: str = ""
 
 
 class FakeAgents:
@@ -84,9 +95,11 @@ class FakeAgents:
     ) -> GuestFile:
         """See GuestAgents."""
         name = self._check(uuid)
-        if path in _DIRECTORIES:
-            raise _problem(path, name, "is a directory: name a file")
-        if posixpath.dirname(path) not in _DIRECTORIES:
+        if self._is_directory(uuid, path):
+            raise _problem(
+                path, name, "is a directory: name a file, or copy it as a directory (-r)"
+            )
+        if not self._is_directory(uuid, posixpath.dirname(path)):
             raise _problem(path, name, "lies in a directory that does not exist")
         content = b"".join([data async for data in body])
         self._check(uuid)
@@ -98,8 +111,10 @@ class FakeAgents:
     ) -> AsyncGenerator[GuestFile | bytes, None]:
         """See GuestAgents."""
         name = self._check(uuid)
-        if path in _DIRECTORIES:
-            raise _problem(path, name, "is a directory: name a file")
+        if self._is_directory(uuid, path):
+            raise _problem(
+                path, name, "is a directory: name a file, or copy it as a directory (-r)"
+            )
         if path in _SPECIAL:
             raise _problem(path, name, "is no regular file")
         file = self._files.get(uuid, {}).get(path)
@@ -110,6 +125,72 @@ class FakeAgents:
             self._check(uuid)
             yield file.content[at : at + PIECE_BYTES]
         yield _described(file)
+
+    async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
+        """See GuestAgents."""
+        name = self._check(uuid)
+        files = self._files.setdefault(uuid, {})
+        if path in _SPECIAL or (path in files and not self._is_directory(uuid, path)):
+            raise no_directory(path, name)
+        if not self._is_directory(uuid, posixpath.dirname(path)):
+            raise _problem(path, name, "lies in a directory that does not exist", field="directory")
+        archive = b"".join([data async for data in body])
+        self._check(uuid)
+        try:
+            new = _unpacked(archive, path)
+        except tarfile.TarError as error:
+            raise _problem(path, name, f"cannot be copied: {error}", field="directory") from error
+        for at, file in new.items():
+            there = at in files or at in _DIRECTORIES
+            if there and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):
+                text = f"is as it was: {at} is a directory on one side, and none on the other"
+                raise _problem(path, name, text, field="directory")
+        files.update({at: file for at, file in new.items() if not self._is_directory(uuid, at)})
+        return _described(_File(archive, 0o600))
+
+    async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
+        """See GuestAgents."""
+        name = self._check(uuid)
+        files = self._files.get(uuid, {})
+        if not self._is_directory(uuid, path):
+            if path in files or path in _SPECIAL:
+                raise no_directory(path, name)
+            raise _problem(path, name, "does not exist", Code.NOT_FOUND, field="directory")
+        archive = _File(_packed(files, path), 0o600)
+        yield GuestFile(size_bytes=len(archive.content), mode=archive.mode)
+        for at in range(0, len(archive.content), PIECE_BYTES):
+            self._check(uuid)
+            yield archive.content[at : at + PIECE_BYTES]
+        yield _described(archive)
+
+    def _is_directory(self, uuid: str, path: str) -> bool:
+        file = self._files.get(uuid, {}).get(path)
+        return path in _DIRECTORIES or (file is not None and file.kind == tarfile.DIRTYPE)
+
+
+def _unpacked(archive: bytes, path: str) -> dict[str, _File]:
+    found = {path: _File(b"", 0o755, tarfile.DIRTYPE)}
+    with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
+        for member in tar:
+            file = tar.extractfile(member) if member.isreg() or member.islnk() else None
+            found[posixpath.normpath(f"{path}/{member.name}")] = (
+                _File(b"", member.mode, member.type, member.linkname)
+                if file is None
+                else _File(file.read(), member.mode)
+            )
+    return found
+
+
+def _packed(files: Mapping[str, _File], path: str) -> bytes:
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        for at, file in sorted(files.items()):
+            if posixpath.commonpath((at, path)) == path:
+                member = tarfile.TarInfo(posixpath.relpath(at, path))
+                member.type, member.linkname = file.kind, file.link
+                member.mode, member.size = file.mode, len(file.content)
+                tar.addfile(member, io.BytesIO(file.content))
+    return archive.getvalue()
 
 
 def _described(file: _File) -> GuestFile:
@@ -122,9 +203,9 @@ def _described(file: _File) -> GuestFile:
 
 
 def _problem(
-    path: str, name: str, text: str, code: Code = Code.FAILED_PRECONDITION
+    path: str, name: str, text: str, code: Code = Code.FAILED_PRECONDITION, *, field: str = "path"
 ) -> BlixardError:
-    return BlixardError(code, f"{path} in VM {name} {text}", field="path")
+    return BlixardError(code, f"{path} in VM {name} {text}", field=field)
 
 
 def check_agent(name: str, *, running: bool, present: bool) -> str:

@@ -69,3 +69,11 @@ class FakeGuests(FakeDomains):
     def read_from_guest(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         self._enter("read_from_guest", check_uuid(uuid))
         return self._agents.read_from_guest(uuid, path)
+
+    async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
+        self._enter("write_directory", check_uuid(uuid))
+        return await self._agents.write_directory(uuid, path, body)
+
+    def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
+        self._enter("read_directory", check_uuid(uuid))
+        return self._agents.read_directory(uuid, path)

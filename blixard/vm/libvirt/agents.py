@@ -9,7 +9,7 @@ from contextlib import aclosing, asynccontextmanager
 
 from blixard.vm.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.vm.libvirt.agent import LibvirtLink, Turns
-from blixard.vm.qga import clock, copying
+from blixard.vm.qga import clock, copying, directories
 from blixard.vm.qga.running import run_command
 from blixard.vm.serial import uninterrupted
 
@@ -52,6 +52,21 @@ class LibvirtAgents:
             self._turns.link(uuid),
             self._link(uuid) as link,
             aclosing(copying.read(link, path)) as parts,
+        ):
+            async for part in parts:
+                yield part
+
+    async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
+        """Unpack an archive in a guest."""
+        async with self._turns.link(uuid), self._link(uuid) as link:
+            return await directories.write(link, path, body, _token())
+
+    async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
+        """An archive of a directory of a guest."""
+        async with (
+            self._turns.link(uuid),
+            self._link(uuid) as link,
+            aclosing(directories.read(link, path, _token())) as parts,
         ):
             async for part in parts:
                 yield part

@@ -244,6 +244,12 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
     def read_from_guest(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         return self._agents.read(check_uuid(uuid), path)
 
+    async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
+        return await self._agents.write_directory(check_uuid(uuid), path, body)
+
+    def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
+        return self._agents.read_directory(check_uuid(uuid), path)
+
     async def display(self, uuid: str) -> DisplayStream:
         check_uuid(uuid)
         handover = Handover()

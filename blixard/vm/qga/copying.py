@@ -48,7 +48,7 @@ async def write(
         done = True
     finally:
         if not done:
-            await uninterrupted(_remove(link, temporary))
+            await uninterrupted(remove(link, temporary))
     return GuestFile(size_bytes=size, mode=mode, sha256=sha256, verified=said.word == "verified")
 
 
@@ -128,7 +128,8 @@ async def _let_go(link: Link, handle: int) -> None:
         _log.warning("a file stays open in VM %s: %s", link.name, error)
 
 
-async def _remove(link: Link, temporary: str) -> None:
+async def remove(link: Link, temporary: str) -> None:
+    """Remove what a copy has made for itself in a guest, if that still answers."""
     try:
         async with asyncio.timeout(CLEAN_SECONDS):
             await shell.run(link, CLEAN, "", temporary)
@@ -145,7 +146,10 @@ def _changed(link: Link, path: str) -> BlixardError:
 
 
 _WORDS = {
-    "directory": (Code.FAILED_PRECONDITION, "is a directory: name a file"),
+    "directory": (
+        Code.FAILED_PRECONDITION,
+        "is a directory: name a file, or copy it as a directory (-r)",
+    ),
     "parent": (Code.FAILED_PRECONDITION, "lies in a directory that does not exist"),
     "missing": (Code.NOT_FOUND, "does not exist"),
     "special": (Code.FAILED_PRECONDITION, "is no regular file"),

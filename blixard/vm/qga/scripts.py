@@ -71,3 +71,68 @@ head -c "$2" "$1" | sha256sum
 SET_CLOCK = r"""
 date -u -s "@$1" >/dev/null
 """
+
+# $1: the directory to fill, $2: its parent, $3: the name of a new one to work in. That is made on
+# the file system that the files go to, so that each takes its name by a rename.
+PLACE_FOR_UNPACKING = r"""
+command -v tar >/dev/null 2>&1 || { echo tar; exit 1; }
+umask 077
+if [ -d "$1" ]; then mkdir "$1/$3" && echo inside
+elif [ -e "$1" ] || [ -L "$1" ]; then echo file; exit 1
+elif [ -d "$2" ]; then mkdir "$2/$3" && echo beside
+else echo parent; exit 1
+fi
+"""
+
+# $1: where the archive is, $2: the directory to fill. Directories that are there keep their owners
+# and permissions, which tar itself would change. The first walk only looks for what is in the way.
+UNPACK = r"""
+walk() {
+    for from in "$2"/* "$2"/.[!.]* "$2"/..?*; do
+        [ -e "$from" ] || [ -L "$from" ] || continue
+        to=$3/${from##*/}
+        if [ -d "$from" ] && [ ! -L "$from" ]; then
+            if [ -d "$to" ]; then (walk "$1" "$from" "$to") || exit 1; continue; fi
+            if [ -e "$to" ] || [ -L "$to" ]; then printf 'clash %s\n' "$to"; exit 1; fi
+        elif [ -d "$to" ] && [ ! -L "$to" ]; then printf 'clash %s\n' "$to"; exit 1
+        fi
+        [ "$1" = move ] || continue
+        if [ -d "$to" ]; then rm -f "$to" || exit 1; fi
+        mv -f "$from" "$to" || exit 1
+    done
+}
+umask 022
+mkdir "$1/new" && tar -x -o -f "$1/archive" -C "$1/new" && rm "$1/archive" || exit 1
+sync
+if [ -d "$2" ]; then walk look "$1/new" "$2"; walk move "$1/new" "$2"
+else mv "$1/new" "$2" || exit 1
+fi
+sync
+"""
+
+# $1: the directory to copy, $2: the name of a new one to work in; then where that can be. Prints
+# where it is, which is not in the directory: not every tar can leave something out.
+PLACE_FOR_PACKING = r"""
+if [ ! -e "$1" ]; then echo missing; exit 1; fi
+if [ ! -d "$1" ]; then echo file; exit 1; fi
+command -v tar >/dev/null 2>&1 || { echo tar; exit 1; }
+top=$(cd -P "$1" && pwd) || exit 1
+if [ "$top" = / ]; then echo whole; exit 1; fi
+name=$2; shift 2
+umask 077
+for place; do
+    real=$(cd -P "$place" 2>/dev/null && pwd) || continue
+    case $real/ in "$top"/*) continue ;; esac
+    if mkdir "$place/$name"; then echo "$place"; exit 0; fi
+done
+exit 1
+"""
+
+# $1: where the archive is to be, $2: the directory. GNU's tar ends with 1 where a file changed while
+# it was read, as logs do. What it says is cut: the agent would send all of it in one message.
+PACK = r"""
+tar -c -f "$1/archive" -C "$2" . 2>"$1/errors" && exit 0
+[ $? = 1 ] && tar --version 2>/dev/null | grep -q GNU && exit 0
+tail -n 3 "$1/errors" >&2
+exit 1
+"""

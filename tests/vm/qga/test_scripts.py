@@ -115,3 +115,18 @@ def test_what_is_left_is_removed_with_what_runs(shell: str, tmp_path: Path) -> N
         assert running.stdout.read() == b"", "its child had the pipe open as well"
     assert running.returncode == -9
     assert not (tmp_path / "run").exists()
+
+
+def test_directories_that_are_there_keep_their_permissions(shell: str, tmp_path: Path) -> None:
+    source, target, place = tmp_path / "source", tmp_path / "tar get", tmp_path / "place"
+    for directory in (source / "sub", target / "sub", tmp_path / "elsewhere", place):
+        directory.mkdir(parents=True)
+    (source / "sub" / "..odd\n*").write_text("new")
+    (source / "link").symlink_to("sub")
+    (target / "link").symlink_to("../elsewhere")
+    (target / "sub").chmod(0o710)
+    assert run(shell, scripts.PACK, place, source).returncode == 0
+    assert run(shell, scripts.UNPACK, place, target).returncode == 0
+    assert (target / "link" / "..odd\n*").read_text() == "new"
+    assert stat.S_IMODE((target / "sub").stat().st_mode) == 0o710
+    assert not list((tmp_path / "elsewhere").iterdir())

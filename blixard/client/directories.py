@@ -1,0 +1,234 @@
+"""A local directory as a tar archive, and an archive of a guest as a local directory. Blocking.
+
+Nothing in an archive is trusted: a guest may be hostile. It is unpacked into a new directory, in
+which no link exists while files are written, and only then merged into the target, never through a
+link. tarfile reads it and writes nothing: its own filters came with Python 3.11.4.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+import stat
+import tarfile
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import dropwhile
+from pathlib import Path
+
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code, invalid
+
+DEPTH_MAX = 100
+"""How many directories deep a name from a guest may lie."""
+
+_MODE_MASK = 0o777  # no set-user-ID program changes sides
+_SPECIAL = "is no file, directory or link"
+_Parts = tuple[str, ...]
+
+
+class DirectoryCopy(Value, frozen=True):
+    """How many files and links were copied, and the bytes in them.
+
+    `left_out` says of each thing that was not copied why, in words that are safe to print.
+    `verified`: the guest computed the same hash of the archive.
+    """
+
+    files: int
+    size_bytes: int
+    left_out: tuple[str, ...]
+    verified: bool = False
+
+
+def pack(directory: Path, archive: Path) -> DirectoryCopy:
+    """Write the archive; links stay links. :raises BlixardError: INVALID_ARGUMENT, field ``path``."""
+    if not directory.is_dir():
+        raise invalid("path", f"{directory} is not a directory")
+    files, size, left_out = 0, 0, []
+    try:
+        with tarfile.open(archive, "w", format=tarfile.GNU_FORMAT) as tar:
+            for path, name in _walk(directory.resolve(), ".", archive.parent.resolve()):
+                member = tar.gettarinfo(path, name)
+                if member is None or member.isdev():  # type: ignore[redundant-expr]
+                    left_out.append(f"{_shown(name[2:])} {_SPECIAL}")
+                    continue
+                member.mode &= _MODE_MASK
+                member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+                if member.isreg():
+                    with path.open("rb") as file:
+                        tar.addfile(member, file)
+                else:
+                    tar.addfile(member)
+                files, size = files + (not member.isdir()), size + member.size
+    except OSError as error:
+        what = error.filename or directory
+        raise invalid("path", f"cannot pack {what}: {error.strerror or error}") from error
+    return DirectoryCopy(files=files, size_bytes=size, left_out=tuple(left_out))
+
+
+def _walk(path: Path, name: str, but: Path) -> Iterator[tuple[Path, str]]:
+    yield path, name
+    if stat.S_ISDIR(path.lstat().st_mode):
+        for inner in sorted(path.iterdir()):
+            if inner != but:
+                yield from _walk(inner, f"{name}/{inner.name}", but)
+
+
+def workplace(target: Path) -> Path:
+    """A new, private directory on the file system of `target`, for `unpack` to work in.
+
+    :raises BlixardError: INVALID_ARGUMENT, field ``path``.
+    """
+    inside = target.is_dir()
+    place = (target if inside else target.parent) / f".blixard-{secrets.token_hex(8)}"
+    try:
+        place.mkdir(0o700)
+    except OSError as error:
+        raise invalid("path", f"cannot write {target}: {error.strerror}") from error
+    return place
+
+
+def unpack(archive: Path, place: Path, target: Path) -> DirectoryCopy:
+    """Make `target` have what the archive has; files are replaced, and others there stay.
+
+    :param place: from `workplace`; the caller removes it.
+    :raises BlixardError: FAILED_PRECONDITION for an archive that no tar would write, and where a
+        directory would replace something else or the reverse: nothing is changed then.
+        INVALID_ARGUMENT, field ``path``, where it cannot be written.
+    """
+    new = place / "new"
+    if os.path.lexists(target) and not target.is_dir():
+        raise invalid("path", f"{target} is not a directory")
+    try:
+        with tarfile.open(archive, "r:") as tar:
+            contents = _Unpacking(tar, new).run()
+        moves = list(_moves(new, target)) if target.is_dir() else [(new, target)]
+        for source, there in moves:
+            source.replace(there)
+    except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
+        raise _hostile(f"is no archive that can be read ({_shown(str(error))})") from error
+    except OSError as error:
+        what = _shown(str(error.filename or target).replace(str(new), str(target)))
+        raise invalid("path", f"cannot write {what}: {error.strerror}") from error
+    return contents
+
+
+class _Unpacking:
+    """One archive into a directory that is not there yet."""
+
+    def __init__(self, tar: tarfile.TarFile, root: Path) -> None:
+        self._tar, self._root = tar, root
+        self._directories: set[_Parts] = set()
+        self._files: set[_Parts] = set()
+        self._links: dict[_Parts, str] = {}
+        self._left_out: list[str] = []
+        self._size = 0
+
+    def run(self) -> DirectoryCopy:
+        for member in self._tar:
+            self._take(member, _parts(member.name))
+        self._directory((), 0o777)
+        for parts, target in self._links.items():
+            self._root.joinpath(*parts).symlink_to(target)
+        files = len(self._files) + len(self._links)
+        return DirectoryCopy(files=files, size_bytes=self._size, left_out=tuple(self._left_out))
+
+    def _take(self, member: tarfile.TarInfo, parts: _Parts) -> None:
+        mode, path = member.mode & _MODE_MASK, self._root.joinpath(*parts)
+        shown = _shown("/".join(parts))
+        if member.isdir():
+            self._directory(parts, mode)
+            return
+        if not parts or parts in self._files or parts in self._links or parts in self._directories:
+            raise _hostile(f"has {shown} twice")
+        self._directory(parts[:-1], 0o777)
+        if member.issparse():  # none was asked for, and its holes could be of any size
+            raise _hostile(f"has {shown} as a sparse file")
+        if member.isreg():
+            self._write(member, path, mode)
+            self._files.add(parts)
+        elif member.islnk() and (other := _parts(member.linkname)) in self._files:
+            path.hardlink_to(self._root.joinpath(*other))
+            self._files.add(parts)
+        elif member.issym() and _stays_inside(parts, member.linkname):
+            self._links[parts] = member.linkname
+        elif member.issym() or member.islnk():
+            to = _shown(member.linkname)
+            self._left_out.append(f"{shown} is a link to {to}, which may lie outside the directory")
+        else:
+            self._left_out.append(f"{shown} {_SPECIAL}")
+
+    def _directory(self, parts: _Parts, mode: int) -> None:
+        if parts in self._directories:
+            return
+        if parts in self._files or parts in self._links:
+            raise _hostile(f"has files below {_shown('/'.join(parts))}, which is no directory")
+        if parts:
+            self._directory(parts[:-1], 0o777)
+        self._root.joinpath(*parts).mkdir(mode | stat.S_IRWXU)
+        self._directories.add(parts)
+
+    def _write(self, member: tarfile.TarInfo, path: Path, mode: int) -> None:
+        source = self._tar.extractfile(member)
+        assert source is not None, "it is a regular file"
+        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+        with os.fdopen(fd, "wb") as file:
+            shutil.copyfileobj(source, file)
+            file.flush()
+            os.fsync(fd)  # before it replaces another
+        with suppress(OverflowError, ValueError):
+            os.utime(path, (member.mtime, member.mtime))
+        self._size += member.size
+
+
+def _parts(name: str) -> _Parts:
+    parts = tuple(part for part in name.split("/") if part not in {"", "."})
+    if name.startswith("/") or ".." in parts:
+        raise _hostile(f"has the name {_shown(name)}, which leads out of the directory")
+    if len(parts) > DEPTH_MAX:
+        raise _hostile(f"has a name that lies more than {DEPTH_MAX} directories deep")
+    return parts
+
+
+def _stays_inside(link: _Parts, target: str) -> bool:
+    """Whether a link leads into the directory, wherever other such links lead.
+
+    So it may go up at its beginning alone: after a name, which can be a link, nobody knows whence.
+    """
+    parts = [part for part in target.split("/") if part not in {"", "."}]
+    down = list(dropwhile("..".__eq__, parts))
+    relative = bool(target) and not target.startswith("/")
+    return relative and ".." not in down and len(parts) - len(down) < len(link)
+
+
+def _moves(new: Path, target: Path) -> Iterator[tuple[Path, Path]]:
+    """The renames that merge one directory into another."""
+    for source in sorted(new.iterdir()):
+        there = target / source.name
+        if not os.path.lexists(there):
+            yield source, there
+            continue
+        directories = [stat.S_ISDIR(one.lstat().st_mode) for one in (source, there)]
+        if all(directories):
+            yield from _moves(source, there)
+        elif any(directories):
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"{_shown(str(there))} is a directory on one side, and a file or a link on the "
+                "other: nothing was copied",
+                field="path",
+            )
+        else:
+            yield source, there
+
+
+def _shown(name: str) -> str:
+    """A name from a guest, with nothing in it that a terminal would obey."""
+    return repr(name[:300])
+
+
+def _hostile(problem: str) -> BlixardError:
+    return BlixardError(
+        Code.FAILED_PRECONDITION, f"what the guest sent {problem}: nothing was copied"
+    )
