@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Annotated
 
@@ -15,10 +16,12 @@ from blixard.cli.tables import table
 from blixard.model import spelling
 from blixard.model.base import Value
 from blixard.model.cluster import Node
+from blixard.model.forward import Forward
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, NicSpec
 
 app = typer.Typer(help="See the networks that VMs can be connected to.")
 
+_FORWARD = re.compile(r"(?:(.+):)?([0-9]{1,9}):([0-9]{1,9})(?:/tcp)?", re.IGNORECASE)
 _KINDS = {USER_NETWORK: "built in: out only", NAT_NETWORK: "built in: NAT of the node"}
 
 
@@ -38,12 +41,27 @@ def nic(text: str) -> NicSpec:
     found = NicSpec()
     for part in filter(None, text.split(",")):
         key, equals, value = (word.strip() for word in part.partition("="))
+        if key in {"forward", "forwards"}:
+            found = replace(found, forwards=(*(found.forwards or ()), forward(value)))
+            continue
         if not equals or key not in NicSpec.__struct_fields__:
             raise typer.BadParameter(
                 f"{text!r}: write network=NAME,mac=MAC,address=ADDRESS, or some of them"
             )
         found = replace(found, **{key: spelling.mac(value) if key == "mac" else value})
     return found
+
+
+def forward(text: str) -> Forward:
+    """A forward from ``[ADDRESS:]HOST_PORT:GUEST_PORT``. :raises typer.BadParameter: for others."""
+    match = _FORWARD.fullmatch(text.strip())
+    if match is None:
+        raise typer.BadParameter(
+            f"forward={text!r}: write [ADDRESS:]HOST_PORT:GUEST_PORT, as in 2222:22 or "
+            "0.0.0.0:8080:80, and forward= again for each further one; only TCP is forwarded"
+        )
+    address = (match[1] or "").removeprefix("[").removesuffix("]")
+    return Forward(host_address=address, host_port=int(match[2]), guest_port=int(match[3]))
 
 
 Nics = Annotated[
@@ -53,7 +71,7 @@ Nics = Annotated[
         parser=nic,
         metavar="network=NAME,mac=MAC,address=ADDRESS",
         help=f"{field_help('nics')} Repeatable; all interfaces are given. Example: --nic "
-        "network=nat --nic network=lan,mac=52:54:00:12:34:56.",
+        "network=nat,forward=2222:22 --nic network=lan,mac=52:54:00:12:34:56.",
     ),
 ]
 

@@ -62,6 +62,7 @@ def vm_details(vm: Vm, *, made: bool = True) -> str:
             ("addresses", ", ".join(status.addresses)),
             ("guest agent", "connected" if status.agent_connected else ""),
             ("interfaces", ", ".join(map(interface, spec.nics))),
+            ("forwards", ", ".join(_forwards(spec))),
             ("hostname", spec.hostname),
             ("firmware", spec.firmware.value if spec.firmware is not Firmware.BIOS else ""),
             ("graphics", spec.graphics.value if spec.graphics is not Graphics.NONE else ""),
@@ -106,6 +107,12 @@ def _memory(vm: Vm) -> str:
 
 def _of_at_most(value: str, most: str) -> str:
     return f"{value} (at most {most})" if most else value
+
+
+def _forwards(spec: VmSpec) -> list[str]:
+    return [
+        f"{one.listener} to {one.guest_port}" for nic in spec.nics for one in nic.forwards or ()
+    ]
 
 
 def interface(nic: NicSpec) -> str:

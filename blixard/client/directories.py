@@ -42,7 +42,7 @@ class DirectoryCopy(Value, frozen=True):
 
 
 def pack(directory: Path, archive: Path) -> DirectoryCopy:
-    """Write the archive; links stay links. :raises BlixardError: INVALID_ARGUMENT, field ``path``."""
+    """Write the archive. :raises BlixardError: INVALID_ARGUMENT, field ``path``."""
     if not directory.is_dir():
         raise invalid("path", f"{directory} is not a directory")
     files, size, left_out = 0, 0, []

@@ -317,6 +317,9 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
             form="subnet",
         ),
     ] = "192.168.147.0/24"
+    forward_beyond_loopback: Annotated[
+        bool, _meta("Whether VMs may have ports forwarded on addresses that other hosts reach.")
+    ] = False
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True):

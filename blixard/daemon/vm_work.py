@@ -16,9 +16,11 @@ from blixard.reconcile.lone_starts import LoneStarts
 from blixard.reconcile.loop import ReconcileLoop
 from blixard.reconcile.migration_loop import MigrationLoop
 from blixard.reconcile.migration_ports import Ask, MigrationPorts
+from blixard.reconcile.nat_loop import NatLoop
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.room_loop import RoomLoop, RoomPorts
 from blixard.reconcile.volume_loop import VolumeLoop
+from blixard.vm.forwarding import Forwarding
 from blixard.vm.tunnels import Tunnels
 
 
@@ -65,6 +67,13 @@ class VmWork:
             ring=self._vms.ring,
             on_failure=on_failure,
         )
+        self._nat = NatLoop(
+            ports,
+            Forwarding(settings.vm.nat_network),
+            beyond_loopback=settings.vm.forward_beyond_loopback,
+            ring=self._vms.ring,
+            on_failure=on_failure,
+        )
         self._alone = LoneStarts(ports, data / "alone.json", on_failure=on_failure)
         self._room = RoomLoop(
             RoomPorts(
@@ -85,6 +94,7 @@ class VmWork:
         self._alone.start()
         self._volumes.start()
         self._room.start()
+        self._nat.start()
 
     def _begin(self) -> None:
         self._vms.start()
@@ -102,5 +112,5 @@ class VmWork:
         """Stop between steps, and keep the guests; one part's failure spares the others."""
         async with AsyncExitStack() as stack:
             vms = (self._vms, self._migrations, self._boot, self._alone)
-            for part in (self._volumes, self._room, *vms):
+            for part in (self._volumes, self._room, self._nat, *vms):
                 stack.push_async_callback(part.close)

@@ -82,6 +82,8 @@ HARDWARE_LEVEL = 11
 """The command level from which VMs say what hardware they have: blixard.model.hardware."""
 CLONING_LEVEL = 11
 """The command level from which VMs are cloned while they run, from snapshots, and with volumes."""
+FORWARDS_LEVEL = 11
+"""The command level from which ports of a host are forwarded to interfaces on network nat."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):

@@ -13,6 +13,7 @@ from typing import Any
 
 from blixard.model.audit import CALLER_MAX
 from blixard.model.errors import invalid
+from blixard.model.forward import FORWARDS
 from blixard.model.placement import PlacementSpec
 from blixard.model.rule import NO_RULE, Rule, check_fields, optional, or_empty
 from blixard.model.spelling import MAC_PATTERN
@@ -210,7 +211,12 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
                 f"{where}.address",
                 f"network {nic.network} is not the cluster's to give addresses on: only nat is",
             )
-        for name, value_ in (("mac", nic.mac), ("address", nic.address or "")):
+        if nic.forwards and nic.network != NAT_NETWORK:
+            raise invalid(
+                f"{where}.forwards", f"ports are forwarded on network nat, not {nic.network}"
+            )
+        ports = (("forwards", f"port {one.host_port}") for one in nic.forwards or ())
+        for name, value_ in (("mac", nic.mac), ("address", nic.address or ""), *ports):
             if value_ and value_ in seen:
                 raise invalid(f"{where}.{name}", f"{value_} is given twice: each has its own")
             seen.add(value_)
@@ -374,6 +380,7 @@ NIC: Mapping[str, Rule] = {
     "network": _written(network_name, NETWORK_NAME.pattern)._replace(required=False),
     "mac": optional(_written(mac, MAC_PATTERN)),
     "address": optional(_written(nat_address, _IPV4.pattern)),
+    "forwards": FORWARDS,
 }
 NETWORKS = Rule(_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords})
 DISK: Mapping[str, Rule] = {"volume": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)}

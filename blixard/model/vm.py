@@ -7,6 +7,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.forward import Forward
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 
@@ -121,11 +122,13 @@ class NicSpec(Value, frozen=True):
     `address` is what it has on network nat. In a wish it is UNSET where any will do. In a record it
     is UNSET where the node's DHCP server chooses, as it did before ADDRESSES_LEVEL, and '' where
     the VM came from a node at which its address was another: its node then gives it one.
+    `forwards` are the ports of its host that lead to it there; UNSET where there are none.
     """
 
     network: str = USER_NETWORK
     mac: str = ""
     address: str | UnsetType = UNSET
+    forwards: tuple[Forward, ...] | UnsetType = UNSET
 
 
 class DiskSpec(Value, frozen=True):

@@ -144,7 +144,9 @@ FIELDS: tuple[Field, ...] = (
         "reaches them. Others are bridges that the node's configuration names. A MAC is unique in "
         "the cluster; one that is not given is the one that the interface at this place has, or "
         "drawn. So is the IPv4 address on 'nat', which the guest gets by DHCP and keeps when the "
-        "VM moves. A running guest gets and loses interfaces at once.",
+        "VM moves. Forwards are TCP ports of its host, on 127.0.0.1 by default, that "
+        "lead to an interface on 'nat'. "
+        "A running guest gets and loses interfaces at once.",
         example="[{network: user}]",
         change=Change.LIVE,
         default_text="one interface on network 'user'",

@@ -29,7 +29,8 @@ class Ports:
     `read_index` returns once the state has all that was acknowledged before.
     `user_data(record)` opens a VM's sealed user-data; it raises FAILED_PRECONDITION. Whoever makes,
     starts or removes something takes one of the `places`, and waits for nobody else meanwhile.
-    `held` are the VMs whose start waits for others, after a boot of the host.
+    `held` are the VMs whose start waits for others, after a boot of the host. `remarks` are what
+    other loops have to say in the status of a VM, by its UUID.
     """
 
     node: str
@@ -45,4 +46,5 @@ class Ports:
     permits: PermitFiles
     places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(PLACES))
     held: set[str] = field(default_factory=set)
+    remarks: dict[str, str] = field(default_factory=dict)
     hands: Hands = field(default_factory=Hands)

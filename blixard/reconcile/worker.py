@@ -160,7 +160,10 @@ class Worker:
             await self._grow_volumes(record)
         if seen is not None and planned.step in {Step.NOTHING, Step.WAIT}:
             self._last_step = None
-            await self._report(record, report(record, seen, done=planned.step is Step.NOTHING))
+            new = report(record, seen, done=planned.step is Step.NOTHING)
+            if not is_off(seen) and (remark := self._ports.remarks.get(self._uuid)):
+                new = replace(new, message="; ".join(filter(None, (new.message, remark))))
+            await self._report(record, new)
             due = planned.step is Step.NOTHING and due_when_settled(record)
             return Wake(0.0) if due else Wake(planned.wake_seconds)
         _log.info("vm step", vm=record.name, uuid=self._uuid, step=planned.step.value)

@@ -6,14 +6,19 @@ import hashlib
 from collections.abc import Iterator, Sequence, Set
 from itertools import count
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.cloud_init.network import with_macs
 from blixard.model import validate
+from blixard.model.command import FORWARDS_LEVEL
 from blixard.model.errors import BlixardError, Code
+from blixard.model.forward import completed
 from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.vm import NicSpec
+from blixard.state import forwards
 from blixard.state.cluster import ClusterState
+from blixard.state.levels import why_not_yet
 
 
 def complete(
@@ -35,7 +40,7 @@ def complete(
     for place, nic in enumerate(wanted):
         kept = have[place].mac if place < len(have) else ""
         mac = nic.mac or (kept if kept not in given else "") or next(drawn)
-        found.append(replace(nic, mac=mac))
+        found.append(replace(nic, mac=mac, forwards=completed(nic.forwards or ()) or UNSET))
     return tuple(found)
 
 
@@ -64,7 +69,7 @@ def _free_macs(state: ClusterState, name: str, taken: Set[str]) -> Iterator[str]
 def check(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> None:
-    """Whether the node has each network, and no other VM a MAC of these.
+    """Whether the node has each network, and no other VM a MAC or a forwarded port of these.
 
     What the VM has already is not judged again: a network can leave the configuration while VMs
     are on it, and their other fields can change all the same.
@@ -73,6 +78,7 @@ def check(
     :raises BlixardError: NOT_FOUND for a network, ALREADY_EXISTS for a MAC; the field is named.
     """
     have = () if record is None else record.spec.nics
+    _check_forwards(state, have, nics)
     for place, nic in enumerate(nics):
         if nic in have:
             continue
@@ -91,3 +97,18 @@ def check(
                 f"{nic.mac} is {whose}: leave it out, and one that is free is drawn",
                 field=f"spec.nics[{place}].mac",
             )
+
+
+def _check_forwards(state: ClusterState, have: Sequence[NicSpec], nics: Sequence[NicSpec]) -> None:
+    if forwards.ports(nics) and (reason := why_not_yet(state, FORWARDS_LEVEL)):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.nics")
+    if (found := forwards.taken(state, have, nics)) is None:
+        return
+    port, other = found
+    place = next(at for at, nic in enumerate(nics) if port in forwards.ports([nic]))
+    whom = f"VM {other.name}" if state.vm(other.name) else "another VM"  # not another tenant's name
+    raise BlixardError(
+        Code.ALREADY_EXISTS,
+        f"port {port} is forwarded to {whom}, and is one VM's on all nodes: take another",
+        field=f"spec.nics[{place}].forwards",
+    )

@@ -346,7 +346,7 @@ def _order(record: VmRecord, wish: Wish) -> _Order | None:
 
 
 def _went_off(record: VmRecord) -> bool:
-    """Whether a guest is off although the last order was to be on: a stop is then worth a record."""
+    """Whether a guest is off although the last order was to be on: a stop is then recorded."""
     return record.state is VmState.STOPPED and record.power is not Power.STOPPED
 
 

@@ -89,6 +89,9 @@ def _field(twin: FieldDescriptor, hint: Any, default: Any) -> _Field:
         return _Field(
             name, lambda m, v: setattr(m, name, v or ""), lambda m: getattr(m, name) or UNSET
         )
+    if UnsetType in typing.get_args(hint):  # a tuple that is left out where it is empty
+        given = _field(twin, hint.__args__[0], ())
+        return _Field(name, lambda m, v: given.put(m, v or ()), lambda m: given.get(m) or UNSET)
     if isinstance(hint, types.UnionType):
         (hint,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
     origin = typing.get_origin(hint)

@@ -114,8 +114,8 @@ def _request(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
 
 
 def _field(hint: Any, twin: FieldDescriptor, shared: frozenset[str]) -> Json:
-    if hint == str | UnsetType:
-        return _field(str, twin, shared)
+    if UnsetType in typing.get_args(hint):
+        return _field(hint.__args__[0], twin, shared)
     if isinstance(hint, types.UnionType):
         (arm,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
         return {"anyOf": [_field(arm, twin, shared), {"type": "null"}]}

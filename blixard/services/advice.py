@@ -82,6 +82,13 @@ def _warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ..
         found += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
     if "network_config" in given:
         found += [f"network_config, {one}" for one in network.problems(spec.network_config)]
+    found += [
+        f"{one.listener} is open to all who reach the VM's host, where vm.forward_beyond_loopback "
+        "is true on that node: the guest alone guards it"
+        for nic in (spec.nics if "nics" in given else ())
+        for one in nic.forwards or ()
+        if not one.is_local
+    ]
     return (*found, *_same_addresses(state, _subject(state, request, spec, vm)))
 
 

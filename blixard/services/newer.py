@@ -70,3 +70,5 @@ def _said(call: Call) -> Iterator[tuple[str, int]]:
     for number, nic in enumerate(spec.nics):
         if nic.address:
             yield f"spec.nics[{number}].address", c.ADDRESSES_LEVEL
+        if nic.forwards:
+            yield f"spec.nics[{number}].forwards", c.FORWARDS_LEVEL

@@ -137,6 +137,7 @@ def _entry(name: str, value: Any) -> str:
             value = [
                 {"network": nic.network, "mac": nic.mac}
                 | ({"address": nic.address} if nic.address else {})
+                | ({"forwards": msgspec.to_builtins(list(nic.forwards))} if nic.forwards else {})
                 for nic in value
             ]
         case tuple() if name == "disks":

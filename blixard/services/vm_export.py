@@ -148,7 +148,9 @@ def _head(
 ) -> bytes:
     # Addresses are of this cluster. The rest is as an older version reads it, where it says nothing
     # newer.
-    nics = tuple(replace(nic, address=msgspec.UNSET) for nic in record.spec.nics)
+    nics = tuple(
+        replace(nic, address=msgspec.UNSET, forwards=msgspec.UNSET) for nic in record.spec.nics
+    )
     spec = stored_spec(
         replace(record.spec, image="", user_data="", cdrom="", drivers="", nics=nics)
     )

@@ -2,7 +2,7 @@
 
 What the source has to keep to is decided here and not by whoever copies, so that it also holds
 over a crash in the middle of the copy. It stays on its node, with the disks and the snapshots that
-it has. For a plain copy of its file it also stays off; for a clone with `cloning` its guest is free.
+it has. For a plain copy of its file it also stays off; with `cloning` its guest is free.
 """
 
 from __future__ import annotations

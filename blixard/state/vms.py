@@ -18,6 +18,7 @@ from blixard.state import (
     addresses,
     affinity,
     clones,
+    forwards,
     handover,
     images,
     macs,
@@ -53,6 +54,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
         raise Refused(Code.INVALID_ARGUMENT, "a new VM has no history")
     if command.level >= macs.UNIQUE_LEVEL:
         macs.check(state.macs, vm.uuid, (), vm.spec.nics)
+    forwards.check(state, (), vm.spec.nics)
     state = platforms.for_new_vm(state, command, body.platform, vm.platform)
     if command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, vm, ())
@@ -97,6 +99,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
         macs.check(state.macs, vm.uuid, vm.spec.nics, body.spec.nics)
     if other_nics and command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
+    if other_nics:
+        forwards.check(state, vm.spec.nics, body.spec.nics)
     if reason := why_not_other_disks(vm, body.spec):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
     if reason := clones.why_unchanged(state, vm, body):

@@ -442,6 +442,13 @@ class Backend(GuestAgents, Displays, SnapshotBackend, Volumes, Adopting, Migrati
         """
         ...
 
+    async def name_guests(self, names: Mapping[str, str]) -> None:
+        """Have the name server on ``nat`` give these names, by IPv4 address, and no others of ours.
+
+        Nothing is done while no guest has needed that network: it is said again when one runs.
+        """
+        ...
+
     def events(self) -> AsyncIterator[Event]:
         """Changes from open() on, until close(). One consumer."""
         ...

@@ -6,11 +6,11 @@ They guard paths and definitions, not policy: quotas and limits are decided else
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path, PurePosixPath
 
 from blixard.model.errors import invalid
-from blixard.model.validate import nat_address
+from blixard.model.validate import nat_address, vm_name
 from blixard.model.vm import BUILT_IN_NETWORKS, Firmware
 from blixard.vm.backend import Domain, Nic, Overlay, Seed
 from blixard.vm.layout import VmFiles
@@ -191,3 +191,10 @@ def _path_problem(path: str) -> str | None:
     if str(pure) != path or ".." in pure.parts or path.startswith("//"):
         return "must be written without '..', '.', doubled or trailing slashes"
     return None
+
+
+def check_names(names: Mapping[str, str]) -> None:
+    """Raises INVALID_ARGUMENT unless these are DNS labels by IPv4 address."""
+    for address, name in names.items():
+        nat_address(address, "names")
+        vm_name(name, "names")

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from blixard.model.forward import Forward
 from blixard.model.vm import NicSpec
 from tests.cli.conftest import Run
 from tests.support.memory_cluster import MemoryCluster
@@ -55,6 +56,10 @@ async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: MemoryClust
         (("--nic", "network=br/0"), "nics[0].network"),
         (("--nic", "network=nat,address=192.168.147.256"), "nics[0].address"),
         (("--nic", "network=lan,address=192.168.147.10"), "only nat is"),
+        (("--nic", "network=nat,forward=2222"), "HOST_PORT:GUEST_PORT"),
+        (("--nic", "network=nat,forward=5353:53/udp"), "only TCP"),
+        (("--nic", "network=nat,forward=22:2222"), "1024 to 65535"),
+        (("--nic", "forward=2222:22"), "on network nat, not user"),
         (("--nic", "network=nat", "--no-nics"), "not together with --nic"),
     ],
 )
@@ -65,3 +70,13 @@ async def test_what_is_no_interface_is_refused_before_any_call(
     assert ran.code != 0
     assert message in ran.err
     assert cluster.calls == []
+
+
+async def test_forwards_are_asked_for_and_shown(run: Run, cluster: MemoryCluster) -> None:
+    nat = "network=nat,forward=2222:22,forward=[::1]:8080:80/tcp"
+    assert (await run(*CREATE, "--nic", nat)).code == 0
+    assert cluster.calls[0].request.spec.nics[0].forwards == (
+        Forward(host_port=2222, guest_port=22),
+        Forward(host_port=8080, guest_port=80, host_address="::1"),
+    )
+    assert "127.0.0.1:2222 to 22, [::1]:8080 to 80" in (await run("vm", "show", "web1")).out

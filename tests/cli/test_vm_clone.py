@@ -68,3 +68,10 @@ async def test_a_taken_name_is_the_one_to_look_at(
 async def test_the_help_says_how_long_a_clone_is_waited_for(run: Run) -> None:
     assert "Default: 1h." in (await run("vm", "clone", "--help")).out
     assert "A new VM's default: 1." in " ".join((await run("vm", "update", "--help")).out.split())
+
+
+async def test_a_snapshot_and_the_root_disk_alone(run: Run, cluster: MemoryCluster) -> None:
+    await run("vm", "create", "web1", "--image", "tiny-debian:1")
+    await run("vm", "clone", "web1", "web2", "--snapshot", "s1", "--no-volumes", "--no-wait")
+    request = cluster.calls[-1].request
+    assert (request.from_snapshot, request.update_mask) == ("s1", ("disks",))

@@ -1,4 +1,4 @@
-"""A real guest that writes two file systems is cloned, also by a daemon that is killed meanwhile."""
+"""A real guest that writes two file systems is cloned, also by a daemon that is killed."""
 
 from __future__ import annotations
 
@@ -102,13 +102,14 @@ def is_whole(place: Place, name: str, at_least: int, scratch: Path) -> None:
 
 def test_a_running_guest_is_cloned_and_the_clone_boots(place: Place, tmp_path: Path) -> None:
     before = counted(place)
-    spec = VmSpec(name="e2e-live-a", user_data="#!/bin/sh\nmount /dev/vdc /tmp && wc /tmp/count\n")
+    spec = VmSpec(
+        name="e2e-live-a",
+        user_data="#!/bin/sh\nmount -t ext4 /dev/vdc /tmp && test -s /tmp/count && echo WHOLE\n",
+    )
     place.client.clone_vm(SOURCE, spec)
     is_whole(place, spec.name, before, tmp_path)
     place.client.start_vm(spec.name)
-    place.client.wait_vm(
-        spec.name, [W.CONSOLE], console_text=" /tmp/count\r", timeout_seconds=SECONDS
-    )
+    place.client.wait_vm(spec.name, [W.CONSOLE], console_text="WHOLE", timeout_seconds=SECONDS)
     place.client.delete_vm(spec.name, force=True)
 
 

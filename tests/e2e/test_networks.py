@@ -87,7 +87,8 @@ def client(bridge: None, guest_image: Path) -> Iterator[Client]:
             daemon.close()
             remove_domains(daemon.data_dir)
             virsh("net-destroy", NAT)
-            Path("/var/lib/libvirt/dnsmasq", f"{NAT}.blixard").unlink(missing_ok=True)
+            for file in Path("/var/lib/libvirt/dnsmasq").glob(f"{NAT}.blixard*"):
+                file.unlink()
 
 
 def create(client: Client, name: str, nics: tuple[NicSpec, ...], user_data: str) -> None:

@@ -84,11 +84,14 @@ class LibvirtHost:
         done = self._run(*words)
         require(done.returncode == 0, f"{' '.join(words)}: {done.stderr}")
 
-    def _run(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def entering(self, *words: str) -> list[str]:
+        """The command line that runs a command in the namespaces."""
         # Its root as well: where this is a chroot, the mount namespace begins above it.
         enter = ["nsenter", "--target", str(self._init), "--root", "--wd", *_NAMESPACES]
-        command = [*enter, "--", *words]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
+        return [*enter, "--", *words]
+
+    def _run(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(self.entering(*words), capture_output=True, text=True, check=False)
 
 
 @contextmanager

@@ -25,6 +25,7 @@ from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
+from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, QuotaRecord
 from blixard.model.hardware import GuestOs
 from blixard.model.image import ImageRules, Placing, SourceFile
@@ -96,6 +97,7 @@ async def carry_out(node: InProcessNode) -> None:
     await image_names(node)
     await platforms(node)
     await addresses(node)
+    await clones_and_forwards(node)
     await moves(node)
     await full_nodes(node)
     await groups(node)
@@ -127,6 +129,24 @@ async def live_changes(node: InProcessNode) -> None:
     await saved(node)
     await node.apply("live", state=DesiredState.ABSENT, force=True)
     await node.wait("live", WaitCondition.ABSENT)
+
+
+async def clones_and_forwards(node: InProcessNode) -> None:
+    """A clone of a running VM with a volume, and a forwarded port that another VM asks for."""
+    nics = (NicSpec(network="nat", forwards=(Forward(host_port=62222, guest_port=22),)),)
+    disks = (DiskSpec(volume="original-data", size_mib=1),)
+    await node.apply("original", image="tiny", nics=nics, disks=disks, state=DesiredState.STARTED)
+    await node.wait("original", WaitCondition.RUNNING)
+    await node.until(lambda: node.state.volumes["original-data"].made)
+    await node.apply("copy", clone_of="original")
+    await node.wait("copy", WaitCondition.DEFINED)
+    vm = node.vm("copy")
+    taken = (replace(vm.spec.nics[0], forwards=nics[0].forwards),)
+    late = c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=replace(vm.spec, nics=taken))
+    assert (await node.propose(late)).code is Code.CONFLICT
+    for name in ("original", "copy"):
+        await node.apply(name, state=DesiredState.ABSENT, force=True)
+        await node.wait(name, WaitCondition.ABSENT)
 
 
 async def saved(node: InProcessNode) -> None:

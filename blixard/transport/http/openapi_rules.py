@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from blixard.model.forward import FORWARD
 from blixard.model.rule import Rule
 from blixard.model.validate import DISK, NIC, PLACEMENT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
@@ -34,6 +35,7 @@ def _help(row: Field) -> str:
 _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "VmSpec": {name: _with_help(rule, BY_NAME[name]) for name, rule in SPEC.items()},
     "NicSpec": NIC,
+    "Forward": FORWARD,
     "DiskSpec": DISK,
     "PlacementSpec": PLACEMENT,
     "Placing": PLACING,

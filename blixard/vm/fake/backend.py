@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -10,7 +11,7 @@ import msgspec
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.adopting import Left, discardable
 from blixard.vm.backend import ON, Domain, DomainState, Event
-from blixard.vm.check import check_directory, check_domain, check_name, check_uuid
+from blixard.vm.check import check_directory, check_domain, check_name, check_names, check_uuid
 from blixard.vm.events import EventQueue
 from blixard.vm.fake import volumes as fake_volumes
 from blixard.vm.fake.clones import FakeClones
@@ -72,6 +73,11 @@ class FakeBackend(FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, F
         check_name(name)
         self._enter("rename", check_uuid(uuid))
         await self._serial.run(uuid, self._rename(uuid, name))
+
+    async def name_guests(self, names: Mapping[str, str]) -> None:
+        check_names(names)
+        self._enter("name_guests")
+        self.names = dict(names)
 
     async def _define(self, domain: Domain) -> None:
         known = self._records.get(domain.uuid)

@@ -77,6 +77,7 @@ class FakeDomains:
         self._paces: dict[str, Pace] = {}  # of guests that are sent
         self._ended: set[str] = set()  # those of them that are to stay
         self._opened = False
+        self.names: dict[str, str] = {}  # what a name server on nat would say, by address
         self.foreigners: list[ForeignDomain] = []  # whose disks are raw files; for simulation
 
     @property

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -32,6 +32,7 @@ from blixard.vm.check import (
     check_directory,
     check_domain,
     check_name,
+    check_names,
     check_owner,
     check_uuid,
 )
@@ -58,6 +59,7 @@ from blixard.vm.libvirt.live import update
 from blixard.vm.libvirt.migration_calls import MigrationCalls
 from blixard.vm.libvirt.networks import leases, offered
 from blixard.vm.libvirt.power_calls import PowerCalls
+from blixard.vm.libvirt.reservations import keep_names
 from blixard.vm.libvirt.snapshot_calls import SnapshotCalls
 from blixard.vm.network_table import BUILT_IN_ALONE, NAT_NETWORK, NetworkTable
 from blixard.vm.original import Original
@@ -310,6 +312,11 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
     async def rename(self, uuid: str, name: str) -> None:
         act = partial(names.rename, name=check_name(name))
         await self._in_turn(self._guests, f"rename domain {uuid}", uuid, act)
+
+    async def name_guests(self, names: Mapping[str, str]) -> None:
+        check_names(names)
+        keep = partial(keep_names, name=self._networks.nat_name, owner=self._owner, names=names)
+        await self._connection.call("name the guests on nat", keep)
 
     async def events(self) -> AsyncIterator[Event]:
         async for event in self._events:

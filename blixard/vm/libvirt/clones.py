@@ -89,7 +89,7 @@ class Clones:
     async def _at_rest(
         self, domain: Domain, original: Original, found: Source, proceed: Proceed
     ) -> bool:
-        """Disks that nobody writes, or a snapshot: no guest writes that, though it does its file."""
+        """Disks that nobody writes, or a snapshot, which stays as it is in a file that changes."""
         scratch = Path(domain.directory, _SCRATCH)
 
         async def unchanged() -> None:
@@ -150,16 +150,16 @@ class Clones:
         return await cloning.in_turn(steps, proceed)
 
     async def _job(self, uuid: str, boot: int, files: dict[str, Path], proceed: Proceed) -> bool:
-        guest = {"uuid": uuid, "owner": self._owner, "boot": boot}
         partials = {name: str(partial_path(path)) for name, path in files.items()}
         operation = f"copy the disks of domain {uuid}"
-        begin = partial(backups.begin, files=partials, **guest)
+        begin = partial(backups.begin, uuid=uuid, owner=self._owner, boot=boot, files=partials)
+        progress = partial(backups.progress, uuid=uuid, owner=self._owner, boot=boot)
         self._jobs.add(uuid)
         try:
             call = self._guests.call(operation, begin, timeout_seconds=backups.TIMEOUT_SECONDS)
             await self._serial.run(uuid, call)
             self.settle()  # where the agent did not answer the thaw
-            while far := await self._guests.call(operation, partial(backups.progress, **guest)):
+            while far := await self._guests.call(operation, progress):
                 if not await proceed(*far):
                     return False
                 for directory in {path.parent for path in files.values()}:

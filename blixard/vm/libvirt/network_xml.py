@@ -22,8 +22,11 @@ from blixard.model.subnet import guests, hosts_address
 from blixard.vm.network_table import NetworkTable
 
 NAMESPACE = "https://blixard.dev/xmlns/network/1"
+DOMAIN = "blixard.internal"
+"""Guests are told to search it: systemd-resolved asks no server for a name without a dot."""
 _DNSMASQ = "http://libvirt.org/schemas/network/dnsmasq/1.0"
 _HOSTS_FILE = "dhcp-hostsfile="
+_NAMES_FILE = "addn-hosts="
 _MARK = f"{{{NAMESPACE}}}network"
 _UUIDS = uuid.UUID("4f0f3c4e-3a6b-5d0e-9a53-6f1d6f4e2a17")  # drawn once, for uuid5
 
@@ -35,13 +38,15 @@ class Network(NamedTuple):
     """A libvirt network as it is. `owner` is None where it is not marked as ours.
 
     `hosts_file` has the addresses that it keeps for certain guests. A network that a version before
-    0.7.0 made has none, and keeps those that are `kept`, by MAC.
+    0.7.0 made has none, and keeps those that are `kept`, by MAC. `names_file` has the guests'
+    names; one that a version before 0.9.0 made has none.
     """
 
     owner: str | None
     subnet: str
     hosts_file: str = ""
     kept: Mapping[str, str] = {}
+    names_file: str = ""
 
 
 def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
@@ -60,8 +65,16 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
     dhcp = SubElement(address, "dhcp")
     SubElement(dhcp, "range", start=first, end=last)
     options = SubElement(root, f"{{{_DNSMASQ}}}options")
-    # Guests go by their MACs: clones of one disk may all send the one identifier that was in it.
-    for value in ("dhcp-ignore-clid", _HOSTS_FILE + hosts_file):
+    for value in (
+        # Guests go by their MACs: clones of one disk may all send the identifier that was in it.
+        "dhcp-ignore-clid",
+        _HOSTS_FILE + hosts_file,
+        f"{_NAMES_FILE}{hosts_file}-names",
+        # Not libvirt's <domain>: with it, dnsmasq ties names to leases, which outlive their VMs,
+        # and lets each guest put a name of its own choice into the domain.
+        f"local=/{DOMAIN}/",
+        f"dhcp-option=option:domain-name,{DOMAIN}",
+    ):
         SubElement(options, f"{{{_DNSMASQ}}}option", value=value)
     indent(root)
     return tostring(root, encoding="unicode") + "\n"
@@ -75,6 +88,12 @@ def host_xml(mac: str, address: str) -> str:
 def hosts_text(hosts: Mapping[str, str]) -> str:
     """What dnsmasq reads from a network's file: the address that is kept for each MAC."""
     return "".join(f"{mac},{address}\n" for mac, address in sorted(hosts.items()))
+
+
+def names_text(names: Mapping[str, str]) -> str:
+    """What dnsmasq reads from a network's file of names, as /etc/hosts."""
+    lines = (f"{address} {name}.{DOMAIN} {name}\n" for address, name in sorted(names.items()))
+    return "".join(lines)
 
 
 def read_hosts(text: str) -> dict[str, str]:
@@ -92,13 +111,15 @@ def read_network(xml: str) -> Network:
         size = address.get("prefix") or address.get("netmask")
         subnet = str(ipaddress.ip_network(f"{address.get('address')}/{size}", strict=False))
     hosts = root.iterfind("ip/dhcp/host")
-    options = (one.get("value", "") for one in root.iter(f"{{{_DNSMASQ}}}option"))
+    options = [one.get("value", "") for one in root.iter(f"{{{_DNSMASQ}}}option")]
+    names = [value.removeprefix(_NAMES_FILE) for value in options if value.startswith(_NAMES_FILE)]
     files = [value.removeprefix(_HOSTS_FILE) for value in options if value.startswith(_HOSTS_FILE)]
     return Network(
         owner=None if mark is None else mark.get("owner", ""),
         subnet=subnet,
         hosts_file=files[0] if files else "",
         kept={host.get("mac", ""): host.get("ip", "") for host in hosts},
+        names_file=names[0] if names else "",
     )
 
 

@@ -1,4 +1,4 @@
-"""Addresses that the DHCP server of the network behind ``nat`` keeps for certain guests.
+"""Addresses that the DHCP server of the network behind ``nat`` keeps for certain guests, and names.
 
 Every function blocks and may raise libvirtError; each takes a ``virConnect`` first and is safe to
 repeat. What is kept for a guest is written at its definition, and from there into a file that
@@ -25,7 +25,13 @@ from blixard.model.subnet import is_guests
 from blixard.vm.files import partial_path, translate_os_error
 from blixard.vm.libvirt.definitions import mark_of
 from blixard.vm.libvirt.errors import is_no_domain, is_no_network, is_wrong_state
-from blixard.vm.libvirt.network_xml import host_xml, hosts_text, read_hosts, read_network
+from blixard.vm.libvirt.network_xml import (
+    host_xml,
+    hosts_text,
+    names_text,
+    read_hosts,
+    read_network,
+)
 
 # Where libvirt keeps its own files for dnsmasq, which is confined to them on some hosts.
 DIRECTORY = Path("/var/lib/libvirt/dnsmasq")
@@ -49,7 +55,7 @@ def begin(connect: Any, name: str, owner: str) -> Path:
     """Write what is kept for the guests of all our domains, for a network that is about to be."""
     file, kept = hosts_file(name), _of_all(connect, owner)
     with _turn:
-        _write(file, kept)
+        _write(file, hosts_text(kept))
     return file
 
 
@@ -94,7 +100,7 @@ def _keep(
     file, kept = Path(found.hosts_file), found.kept
     if found.hosts_file:
         if not file.exists():  # somebody has tidied up
-            _write(file, _of_all(connect, owner))
+            _write(file, hosts_text(_of_all(connect, owner)))
         kept = read_hosts(file.read_text())
     wanted = {mac: ip for mac, ip in wanted.items() if is_guests(found.subnet, ip)}
     left = {
@@ -103,13 +109,39 @@ def _keep(
     if left == kept:
         return
     if found.hosts_file:
-        _write(file, left)
+        _write(file, hosts_text(left))
         _have_read(network.name())
     else:
         _update(network, kept, left)
 
 
-def _write(file: Path, hosts: Mapping[str, str]) -> None:
+def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, str]) -> None:
+    """Have a network of ours answer for these names, by address; without any it has no file."""
+    try:
+        if name not in connect.listNetworks():
+            return
+        found = read_network(connect.networkLookupByName(name).XMLDesc())
+    except libvirt.libvirtError as error:
+        if is_no_network(error) or is_wrong_state(error):  # it ended just now
+            return
+        raise
+    if found.owner != owner or not found.names_file:
+        return
+    file, text = Path(found.names_file), names_text(names)
+    with _turn:
+        try:
+            if text == (file.read_text() if file.exists() else ""):
+                return
+            if text:
+                _write(file, text)
+            else:
+                file.unlink()
+        except OSError as error:
+            raise translate_os_error(error, "keeping names for guests") from error
+        _have_read(name)
+
+
+def _write(file: Path, text: str) -> None:
     """Replace the file as a whole. It need not outlive the host's uptime, and neither does the
     network.
     """
@@ -118,7 +150,7 @@ def _write(file: Path, hosts: Mapping[str, str]) -> None:
         if not file.parent.exists():  # libvirt makes it with the host's first network
             file.parent.mkdir(exist_ok=True)
             file.parent.chmod(0o755)  # as libvirt does, whatever the umask: dnsmasq is nobody
-        partial.write_text(hosts_text(hosts))
+        partial.write_text(text)
         partial.chmod(0o644)  # dnsmasq is nobody
         partial.replace(file)
     except OSError as error:

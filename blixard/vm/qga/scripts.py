@@ -128,8 +128,8 @@ done
 exit 1
 """
 
-# $1: where the archive is to be, $2: the directory. GNU's tar ends with 1 where a file changed while
-# it was read, as logs do. What it says is cut: the agent would send all of it in one message.
+# $1: where the archive is to be, $2: the directory. GNU's tar ends with 1 where a file changed
+# while it was read, as logs do. What it says is cut: the agent sends it in one message.
 PACK = r"""
 tar -c -f "$1/archive" -C "$2" . 2>"$1/errors" && exit 0
 [ $? = 1 ] && tar --version 2>/dev/null | grep -q GNU && exit 0

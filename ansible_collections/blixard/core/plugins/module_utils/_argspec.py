@@ -74,6 +74,15 @@ VM = {
                 "network": {"type": "str", "default": "user"},
                 "mac": {"type": "str"},
                 "address": {"type": "str"},
+                "forwards": {
+                    "type": "list",
+                    "elements": "dict",
+                    "options": {
+                        "host_port": {"type": "int", "required": True},
+                        "guest_port": {"type": "int", "required": True},
+                        "host_address": {"type": "str", "default": "127.0.0.1"},
+                    },
+                },
             },
         },
         description={"type": "str"},

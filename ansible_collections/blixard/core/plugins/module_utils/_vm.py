@@ -258,6 +258,8 @@ def _nic(nic):
     found = {"network": nic["network"], "mac": nic["mac"] or ""}
     if nic["address"]:  # daemons before 0.7.0 do not know it
         found["address"] = nic["address"]
+    if nic.get("forwards"):  # nor those before 0.9.0 this
+        found["forwards"] = nic["forwards"]
     return found
 
 

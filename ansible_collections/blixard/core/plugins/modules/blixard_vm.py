@@ -170,6 +170,28 @@ options:
             not given, the one that the interface has, or one that is free.
         type: str
         version_added: "0.7.0"
+      forwards:
+        description:
+          - All TCP ports of the VM's host that lead to this interface on network V(nat) while the
+            guest is on. They move with the VM.
+        type: list
+        elements: dict
+        version_added: "0.9.0"
+        suboptions:
+          host_port:
+            description: Port of the host, from 1024 up, that no other VM of the cluster has.
+            type: int
+            required: true
+          guest_port:
+            description: Port of the guest.
+            type: int
+            required: true
+          host_address:
+            description:
+              - Address at which the host listens. One that other hosts reach, such as V(0.0.0.0),
+                takes the setting C(vm.forward_beyond_loopback) on the node.
+            type: str
+            default: 127.0.0.1
   description:
     description: Text for people.
     type: str

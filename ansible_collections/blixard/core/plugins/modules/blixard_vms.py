@@ -57,6 +57,24 @@ options:
           address:
             description: See O(blixard.core.blixard_vm#module:nics[].address).
             type: str
+          forwards:
+            description: See O(blixard.core.blixard_vm#module:nics[].forwards).
+            type: list
+            elements: dict
+            version_added: "0.9.0"
+            suboptions:
+              host_port:
+                description: See O(blixard.core.blixard_vm#module:nics[].forwards[].host_port).
+                type: int
+                required: true
+              guest_port:
+                description: See O(blixard.core.blixard_vm#module:nics[].forwards[].guest_port).
+                type: int
+                required: true
+              host_address:
+                description: See O(blixard.core.blixard_vm#module:nics[].forwards[].host_address).
+                type: str
+                default: 127.0.0.1
       description:
         description: See O(blixard.core.blixard_vm#module:description).
         type: str

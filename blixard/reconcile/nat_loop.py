@@ -1,0 +1,115 @@
+"""The driver of a node's names and forwarded ports on nat: woken by changes of the state.
+
+All of it follows from the state, and none is kept elsewhere: so it goes where a VM goes, and is
+back after any restart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError
+from blixard.model.record import VmRecord
+from blixard.reconcile.nat import Offer, offer, on_nat, remarks
+from blixard.reconcile.ports import Ports
+from blixard.state.addresses import subnet_of
+from blixard.vm.forwarding import Forwarding, Route
+
+_log = structlog.get_logger(__name__)
+
+REST_SECONDS = 0.05
+"""Between two rounds, so that a burst of changes is one round."""
+RETRY_SECONDS = 5.0
+"""Nobody says that a port has become free, or that libvirtd is back."""
+
+
+class NatLoop:
+    """Runs until closed. `on_failure` hears of a defect in the loop itself.
+
+    :param ring: told the UUID of a VM whose remark has changed.
+    """
+
+    def __init__(
+        self,
+        ports: Ports,
+        forwarding: Forwarding,
+        *,
+        beyond_loopback: bool,
+        ring: Callable[[str], None],
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._ports = ports
+        self._forwarding = forwarding
+        self._beyond_loopback = beyond_loopback
+        self._ring = ring
+        self._on_failure = on_failure
+        self._seen: tuple[list[VmRecord], str] = ([], "")  # the node's VMs on nat, and its subnet
+        self._for_ports, self._for_names = asyncio.Event(), asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def start(self) -> None:
+        """Begin; the backend must be open."""
+        for work in (self._follow(), self._keep_ports(), self._keep_names()):
+            self._tasks.append(spawn(work, name="nat", on_failure=self._on_failure))
+
+    async def close(self) -> None:
+        """Close the ports. The names stay: guests go on without the daemon."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._forwarding.close()
+
+    async def _follow(self) -> None:
+        """Ring where something has happened to a VM on nat."""
+        async for _ in self._ports.watch():
+            state, node = self._ports.state(), self._ports.node
+            now = (on_nat(state.vms_on(node)), subnet_of(state, node))
+            if now != self._seen:
+                self._seen = now
+                self._for_ports.set()
+                self._for_names.set()
+            await asyncio.sleep(REST_SECONDS)
+
+    def _offer(self) -> Offer:
+        return offer(*self._seen, beyond_loopback=self._beyond_loopback)
+
+    async def _keep_ports(self) -> None:
+        failed: dict[Route, str] = {}
+        while True:
+            await _rung(self._for_ports, again=bool(failed))
+            wanted = self._offer()
+            failed = await self._forwarding.keep(wanted.routes)
+            closed = [(route.uuid, route.forward, why) for route, why in failed.items()]
+            old, new = dict(self._ports.remarks), remarks(wanted.closed + closed)
+            self._ports.remarks.clear()
+            self._ports.remarks.update(new)
+            for uuid in {uuid for uuid, _ in old.items() ^ new.items()}:
+                self._ring(uuid)
+
+    async def _keep_names(self) -> None:
+        """Also after a mere report: the network may have been made for that guest just now.
+
+        Apart from the ports, which do not wait for a libvirtd that hangs.
+        """
+        failed = False
+        while True:
+            await _rung(self._for_names, again=failed)
+            try:
+                await self._ports.backend.name_guests(self._offer().names)
+                failed = False
+            except BlixardError as error:
+                if not failed:
+                    _log.warning("cannot name the guests on nat", error=str(error))
+                failed = True
+
+
+async def _rung(bell: asyncio.Event, *, again: bool) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(RETRY_SECONDS if again else None):
+            await bell.wait()
+    bell.clear()

@@ -1,0 +1,165 @@
+"""TCP ports of the host that lead to guests: the daemon listens, and passes the bytes on.
+
+It needs no right to the host's firewall so, and leaves nothing behind when it ends. A port that
+another program has is noticed, which a rule that rewrites addresses would take from it unseen.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import os
+import socket
+from collections.abc import Collection
+from functools import partial
+from typing import NamedTuple
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.forward import Forward
+
+CONNECTIONS_MAX = 256
+"""Through one port at once."""
+ALL_CONNECTIONS_MAX = 4096
+"""Through all ports of a node: the daemon's descriptors are for its other work, too."""
+CONNECT_SECONDS = 10.0
+
+_PIECE_BYTES = 64 * 1024
+_IDLE_SECONDS, _PROBE_SECONDS = 300, 30  # then TCP asks whether the other end is still there
+
+_log = logging.getLogger(__name__)
+
+
+class Route(NamedTuple):
+    """A forward of the VM with this UUID, to its guest's IPv4 address."""
+
+    uuid: str
+    forward: Forward
+    address: str
+
+
+class _Port(NamedTuple):
+    server: asyncio.Server
+    connections: set[asyncio.Task[None]]
+
+
+class Forwarding:
+    """The open ports of one node.
+
+    :param bridge: the host's interface on network nat. Connections to guests leave by it or not at
+        all: without it, the default route would take them to whoever has that address elsewhere.
+    """
+
+    def __init__(self, bridge: str) -> None:
+        self._bridge = bridge
+        self._ports: dict[Route, _Port] = {}
+
+    async def keep(self, routes: Collection[Route]) -> dict[Route, str]:
+        """Have these open and no others, whose connections end; why some cannot be opened."""
+        for route in self._ports.keys() - set(routes):
+            await self._close(route)
+        problems = {}
+        for route in routes:
+            if route not in self._ports:
+                try:
+                    await self._open(route)
+                except OSError as error:
+                    problems[route] = _why(error)
+        return problems
+
+    async def close(self) -> None:
+        """Close all ports and connections."""
+        await self.keep(())
+
+    async def _open(self, route: Route) -> None:
+        connections: set[asyncio.Task[None]] = set()
+        host, port = route.forward.host_address, route.forward.host_port
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        listener = socket.create_server((host, port), family=family)
+        server = await asyncio.start_server(partial(self._come, route), sock=listener)
+        self._ports[route] = _Port(server, connections)
+
+    async def _close(self, route: Route) -> None:
+        port = self._ports.pop(route)
+        port.server.close()
+        for connection in port.connections:
+            connection.cancel()
+        if port.connections:
+            await asyncio.wait(port.connections)
+
+    def _come(
+        self, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        port = self._ports.get(route)
+        total = sum(len(one.connections) for one in self._ports.values())
+        if port is None or len(port.connections) >= CONNECTIONS_MAX or total >= ALL_CONNECTIONS_MAX:
+            writer.transport.abort()
+            return
+        task = spawn(self._carry(route, reader, writer), name="forward", on_failure=_defect)
+        port.connections.add(task)
+        task.add_done_callback(port.connections.discard)
+        task.add_done_callback(lambda _: writer.transport.abort())
+
+    async def _carry(
+        self, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        guest = None
+        try:
+            answers, guest = await self._connect(route)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(_pass_on(reader, guest))
+                group.create_task(_pass_on(answers, writer))
+        except* OSError as errors:
+            _log.debug("a connection by %s ends: %r", route.forward.listener, errors.exceptions)
+        finally:
+            if guest is not None:
+                guest.transport.abort()
+
+    async def _connect(self, route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        own = socket.socket()
+        try:
+            own.setblocking(False)
+            own.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self._bridge.encode())
+            async with asyncio.timeout(CONNECT_SECONDS):
+                there = (route.address, route.forward.guest_port)
+                await asyncio.get_running_loop().sock_connect(own, there)
+            return await asyncio.open_connection(sock=own)
+        except BaseException:
+            own.close()
+            raise
+
+
+async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """One direction, to its end; the other one goes on. Returns when the kernel has all of it."""
+    _check_open(writer)
+    own = writer.get_extra_info("socket")
+    own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _IDLE_SECONDS)
+    own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_SECONDS)
+    own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    writer.transport.set_write_buffer_limits(0)
+    while data := await reader.read(_PIECE_BYTES):
+        _check_open(writer)
+        writer.write(data)
+        await writer.drain()
+        await asyncio.sleep(0)  # neither call above need wait, and the daemon has other work
+    _check_open(writer)
+    writer.write_eof()
+
+
+def _check_open(writer: asyncio.StreamWriter) -> None:
+    """uvloop raises RuntimeError for a write to a connection that is lost."""
+    if writer.is_closing():
+        raise ConnectionResetError
+
+
+def _why(error: OSError) -> str:
+    words = {
+        errno.EADDRINUSE: "another program on the host has it",
+        errno.EADDRNOTAVAIL: "the host does not have that address",
+    }
+    return words.get(error.errno or 0) or os.strerror(error.errno or 0)
+
+
+def _defect(error: BaseException) -> None:
+    _log.error("a forwarded connection failed on a defect", exc_info=error)
