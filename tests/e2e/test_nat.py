@@ -8,6 +8,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -35,6 +36,10 @@ class Inside(DaemonProcess):
 
     def command(self) -> list[str]:
         return self.host.entering("env", "-C", str(self.program), *super().command())
+
+    def launch(self) -> None:
+        with patch("tests.support.daemon._fork_servers", []):  # a fork would be outside
+            super().launch()
 
     def boot(self) -> None:
         """Start as after a boot of its host."""

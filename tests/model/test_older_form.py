@@ -17,6 +17,7 @@ from blixard.schema.methods import METHODS
 
 SINCE = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
 SINCE |= {"new_tenant", "delegated", "platform", "home", "given"}
+SINCE |= {"from_snapshot", "directory"}
 IMPORTS = {"tenant", "checksum"}
 OLDER = {
     r.ShareVmImageRequest: IMPORTS,

@@ -15,6 +15,7 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model import (
     cluster,
+    forward,
     governing,
     governing_requests,
     image,
@@ -34,6 +35,7 @@ VALUES = sorted(
     {
         item
         for module in (
+            forward,
             *(cluster, governing, governing_requests, image, operation, platform, requests, vm),
         )
         for item in vars(module).values()
@@ -107,6 +109,8 @@ def _of(hint: typing.Any, proto_type: int) -> st.SearchStrategy[typing.Any]:
     if hint == str | UnsetType:
         return st.just(UNSET) | st.text(min_size=1)
     arms = typing.get_args(hint)
+    if UnsetType in arms:
+        return _of(arms[0], proto_type).map(lambda items: items or UNSET)
     if type(None) in arms:
         (arm,) = (a for a in arms if a is not type(None))
         return st.none() | _of(arm, proto_type)

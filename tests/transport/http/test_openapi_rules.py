@@ -10,6 +10,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from blixard.model.errors import BlixardError
+from blixard.model.forward import Forward
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.placement import PlacementRules, PlacementSpec
@@ -57,6 +58,8 @@ ALSO: dict[str, dict[str, Any]] = {
     "PinVmImageRequest": {"on": ["n1"]},
     "SetMemberRoleRequest": {"role": "voter"},
     "WaitVmRequest": {"console_text": "x"},
+    "CopyToVmRequest": {"path": "/x"},
+    "CopyFromVmRequest": {"path": "/x"},
     "ConsoleInput": {"name": "a"},
     "DisplayInput": {"name": "a"},
     "ListImageTransfersRequest": {"name": "a"},
@@ -103,6 +106,8 @@ def request(name: str, field: str, value: Any) -> tuple[str, dict[str, Any]]:
         return request("VmSpec", "disks", [{"volume": "a", field: value}])
     if name == "NicSpec":
         return request("VmSpec", "nics", [{"network": "nat", field: value}])
+    if name == "Forward":
+        return request("NicSpec", "forwards", [{"host_port": 2222, "guest_port": 22, field: value}])
     if name == "PlacementSpec":
         return request("VmSpec", "placement", {field: value})
     cls, path = WITHIN.get(name, (name, ""))
@@ -173,7 +178,7 @@ def test_whose_a_thing_is_to_be_has_a_rule_everywhere() -> None:
 def texts() -> list[tuple[str, str, bool]]:
     """(class, field, whether it is a list) of every text that has a rule."""
     values = (
-        *(VmSpec, NicSpec, DiskSpec, PlacementSpec),
+        *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec),
         *(Placing, ImageRules, PlacementRules, Amounts),
     )
     hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUESTS, *values)}

@@ -65,7 +65,8 @@ def test_the_network_fits_libvirts_schema_and_bears_its_owner(owner: str):
     table = NetworkTable(nat_name="bx-nat", nat_subnet="10.217.9.8/29")
     xml = nat_xml(table, owner, "/var/lib/x.hosts")
     assert schema.validate(etree.fromstring(xml)), schema.error_log
-    assert read_network(xml) == (owner, "10.217.9.8/29", "/var/lib/x.hosts", {})
+    file = "/var/lib/x.hosts"
+    assert read_network(xml) == (owner, "10.217.9.8/29", file, {}, f"{file}-names")
     root = ElementTree.fromstring(xml)
     assert root.find("ip").attrib == {"address": "10.217.9.9", "prefix": "29"}
     assert root.find("ip/dhcp/range").attrib == {"start": "10.217.9.10", "end": "10.217.9.14"}
