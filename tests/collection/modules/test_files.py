@@ -36,7 +36,8 @@ def test_a_vm_goes_into_an_archive_and_comes_out(task: Task, tmp_path: Path) -> 
 
     bring = partial(task, "vm_import", name="b", path=str(archive), vcpus=2, start=True)
     assert bring(check=True)["changed"] and names(task) == ["a"]
-    made = bring()["vm"]
+    made = bring(networks=["nat"])["vm"]
+    assert [nic["network"] for nic in made["spec"]["nics"]] == ["nat"]
     assert (made["spec"]["memory_mib"], made["spec"]["vcpus"]) == (96, 2)
     assert made["status"]["state"] == "running"
     assert not bring()["changed"]

@@ -380,6 +380,7 @@ _ARRIVING = {
     "vcpus": {"type": "int"},
     "memory": {"type": "str"},
     "disk": {"type": "str"},
+    "networks": {"type": "list", "elements": "str"},
     "start": {"type": "bool", "default": False},
     **_WAITING,
 }

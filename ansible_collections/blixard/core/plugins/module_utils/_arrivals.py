@@ -76,7 +76,8 @@ def _sizes(params: dict) -> dict:
 
 
 def _beginning(params: dict) -> dict:
-    return {"power": "running" if params["start"] else "stopped", "tenant": params["tenant"] or ""}
+    fields = {"power": "running" if params["start"] else "stopped", "tenant": params["tenant"] or ""}
+    return dict(fields, networks=params["networks"]) if params["networks"] else fields  # older nodes lack it
 
 
 def _once(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:

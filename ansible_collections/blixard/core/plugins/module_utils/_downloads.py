@@ -26,7 +26,7 @@ from ansible_collections.blixard.core.plugins.module_utils._http import file_sha
 SILENCE_SECONDS = 300.0
 """The node reads and hashes a whole disk before it sends the first byte."""
 _ZEROS = bytes(1 << 20)
-_HEAD_BYTES = 2 << 20
+_HEAD_BYTES = 5 << 20
 """More than the sums and the specification at the beginning of a VM archive can be."""
 _BACKUP_HEAD = b"blixard backup 1\n"
 

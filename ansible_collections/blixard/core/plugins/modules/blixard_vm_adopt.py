@@ -41,6 +41,10 @@ options:
   disk:
     description: A larger size for the root disk, such as V(20GiB).
     type: str
+  networks:
+    description: The networks of its cards, one for each or one for all.
+    type: list
+    elements: str
   start:
     description: Start the new VM. One that exists already is left as it is.
     type: bool
