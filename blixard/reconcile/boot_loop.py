@@ -13,7 +13,7 @@ it takes VMs again.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -84,16 +84,22 @@ class BootLoop:
             waits = why_cordoned(self._ports.state(), self._ports.node) or "nothing"
             _log.info("the host has booted: VMs start again", vms=len(boot.due), waits_for=waits)
         await self._keep(boot, known)
+        changes = await self._changes()
         boot, wait = await self._go_on(boot)  # before anybody reports them as off
         self._begin()
         while boot.due:
-            changes = self._ports.watch()
-            await anext(changes, None)  # how it is now
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait):
                     if await anext(changes, None) is None:
                         return  # the node stops
+            changes = await self._changes()
             boot, wait = await self._go_on(boot)
+
+    async def _changes(self) -> AsyncIterator[int]:
+        """Those from now on. Asked for before the state is read, so that none is missed."""
+        changes = self._ports.watch()
+        await anext(changes, None)  # how it is now
+        return changes
 
     async def _hear_a_majority(self) -> None:
         told = False

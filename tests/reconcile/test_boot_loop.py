@@ -212,3 +212,26 @@ async def test_who_waits_says_so_and_can_be_told_otherwise(boot: Boots) -> None:
     await comes_to(node, app=VmState.STOPPED)
     await node.apply("db", autostart_delay_seconds=0, update_mask=("autostart_delay_seconds",))
     await comes_to(node, db=VmState.RUNNING, app=VmState.STOPPED, other=VmState.RUNNING)
+
+
+async def test_a_change_while_the_loop_decides_is_not_missed(
+    boot: Boots, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, real = boot.node, BootLoop._go_on
+    await node.apply("db", image="tiny", state=STARTED, autostart_delay_seconds=3600)
+    await node.apply("app", image="tiny", state=STARTED, autostart_order=1)
+    await comes_to(node, db=VmState.RUNNING, app=VmState.RUNNING)
+    await boot()
+
+    async def go_on(loop: BootLoop, due: Boot) -> tuple[Boot, float | None]:
+        left, wait = await real(loop, due)
+        if wait is not None and wait > 3000:  # app waits an hour for db
+            await node.until(lambda: node.vm("app").report.message == HELD)
+            await node.apply("db", update_mask=("autostart_delay_seconds",))
+            await comes_to(node, db=VmState.RUNNING)
+        return left, wait
+
+    monkeypatch.setattr(BootLoop, "_go_on", go_on)
+    before = node.calls["start"]
+    await node.start()
+    await node.called("start", before + 2)
