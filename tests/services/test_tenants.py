@@ -88,6 +88,7 @@ NAMED = [
     and "name" in method.request.__struct_fields__
     and "tenant" not in method.request.__struct_fields__
     and method.permission != "image.import_path"
+    and method.name != "GetVmImageUpload"  # of the caller's own upload; it looks at no image
 ]
 
 
