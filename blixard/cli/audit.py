@@ -123,7 +123,7 @@ def event_table(events: list[AuditEvent]) -> str:
         (
             (
                 moment(event.at_ms),
-                event.principal,
+                f"{event.principal} from {event.address}" if event.address else event.principal,
                 event.caller,
                 event.method,
                 event.resource,

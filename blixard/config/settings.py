@@ -152,6 +152,14 @@ class Transport(msgspec.Struct, frozen=True, kw_only=True):
             "iroh: QUIC; dual: gRPC and QUIC."
         ),
     ] = "grpc"
+    trusted_proxies: Annotated[
+        tuple[str, ...],
+        _meta(
+            "Addresses or networks of proxies in front of the HTTPS and gRPC listeners. The audit "
+            "log takes a caller's address from their X-Forwarded-For, and from nobody else's.",
+            form="network",
+        ),
+    ] = ()
     grpc: Grpc = Grpc()
     http: Http = Http()
     iroh: Iroh = Iroh()

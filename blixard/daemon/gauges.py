@@ -1,23 +1,37 @@
-"""What the metrics page says of the state, counted when somebody looks."""
+"""What the metrics page says of the state and of this host, counted when somebody looks."""
 
 from __future__ import annotations
 
+import asyncio
+import math
 from collections import Counter
+from contextlib import suppress
 
 from msgspec import UNSET
 
+from blixard.consensus.raft.membership import Standing
+from blixard.images.store import ImageStore
+from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.observability.metrics import Metrics
+from blixard.reconcile.clocks import Clocks
+from blixard.services.certificates import described
+from blixard.services.core import Certificates
 from blixard.state.cluster import ClusterState
+
+_DISK_SECONDS = 3.0
 
 
 def update_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, here: str) -> None:
-    """Bring the gauges up to date. :param here: the name of this node."""
+    """Bring the gauges of the state up to date. :param here: the name of this node."""
     metrics.applied_index.set(applied_index)
     metrics.set_vms(Counter(vm.state.value for vm in state.vms.values()))
-    metrics.images.set(len(state.images))
+    metrics.node.set_vms(Counter(vm.state.value for vm in state.vms_on(here)))
     contents = {image.sha256: image.size_bytes for image in state.images.values()}
-    metrics.image_bytes.set(sum(contents.values()))
+    metrics.cluster.set_images(len(state.images), sum(contents.values()))
+    metrics.cluster.set_operations(
+        Counter((one.kind, one.state) for one in state.operations.values())
+    )
     damaged = {one.sha256 for one in state.images.values() if here in one.damaged_on}
     metrics.images_damaged.set(len(damaged))
     metrics.migrations.over(
@@ -25,6 +39,32 @@ def update_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, 
         for one in state.operations.values()
         if one.ended and one.plan is UNSET and here == _has_it(one)
     )
+
+
+def update_standing(
+    metrics: Metrics, state: ClusterState, standing: Standing, clocks: Clocks
+) -> None:
+    """Who leads, and how the members' clocks differ, as far as this node knows."""
+    metrics.node.leads.set(standing.leads)
+    metrics.node.has_leader.set(bool(standing.leader))
+    metrics.node.clock_offset.clear()
+    for member in state.members.values():
+        if (ahead_ms := clocks.ahead_ms(member.id)) is not None:
+            metrics.node.clock_offset.labels(member.name).set(ahead_ms / 1000)
+
+
+async def update_host(metrics: Metrics, store: ImageStore, certificates: Certificates) -> None:
+    """The ends of certificates and the store's space. A disk that fails takes nothing else away."""
+    with suppress(BlixardError):  # a node without listeners has no certificate
+        held = described(certificates.held)
+        for name, certificate in (("node", held.certificate), ("ca", held.ca)):
+            metrics.node.certificate_end.labels(name).set(certificate.not_after_ms / 1000)
+    used = free = math.nan
+    with suppress(BlixardError, TimeoutError):
+        async with asyncio.timeout(_DISK_SECONDS):
+            used, free = await store.room()
+    metrics.node.store_used.set(used)
+    metrics.node.store_free.set(free)
 
 
 def _has_it(one: OperationRecord) -> str:

@@ -23,6 +23,7 @@ from blixard.transport.grpc.server import GrpcServer
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
 from blixard.transport.lines import Answer
+from blixard.transport.proxies import Proxies
 
 if TYPE_CHECKING:
     from blixard.daemon.quic import QuicListener
@@ -51,11 +52,11 @@ class Listeners:
         self._settings = settings
         http, grpc = settings.transport.http, settings.transport.grpc
         observer = _observer(metrics, dispatcher)
-        self._http = HttpServer(
-            dispatcher, observer=observer, limits=Limits(max_request_bytes=http.max_body_size)
-        )
+        proxies = Proxies(settings.transport.trusted_proxies)
+        limits = Limits(max_request_bytes=http.max_body_size)
+        self._http = HttpServer(dispatcher, observer=observer, limits=limits, proxies=proxies)
         limits = Limits(max_request_bytes=grpc.max_message_size)
-        self._grpc = GrpcServer(dispatcher, observer=observer, limits=limits)
+        self._grpc = GrpcServer(dispatcher, observer=observer, limits=limits, proxies=proxies)
         self._quic: QuicListener | None = None
         self._make_quic: Callable[[], QuicListener] = lambda: _quic_listener(
             settings, dispatcher, metrics, (admission(), answer()), observer, limits

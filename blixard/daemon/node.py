@@ -36,7 +36,7 @@ from blixard.daemon.bare import (
 )
 from blixard.daemon.description import describe
 from blixard.daemon.engines import make_engine
-from blixard.daemon.gauges import update_gauges
+from blixard.daemon.gauges import update_gauges, update_host, update_standing
 from blixard.daemon.guest_access import GuestAccess
 from blixard.daemon.image_parts import make_fetcher, make_scrub, make_store
 from blixard.daemon.metered import MeteredConsensus
@@ -240,7 +240,7 @@ class Node:
             metrics=self.metrics,
             readiness=lambda: self.reason or self.engine.trouble,
             decides=lambda: self._part is not None and self.reason != STOPPING,
-            before_metrics=self._update_gauges,
+            before_metrics=partial(self._measure, certificates or Unseen()),
             user_name=host.user_name,
             rates=Rates(limits.calls_per_second, limits.calls_at_once),
         )
@@ -458,6 +458,11 @@ class Node:
 
     async def _ask(self, node: str, request: Value) -> Value:
         return await self.ask(node, request)
+
+    async def _measure(self, certificates: Certificates) -> None:
+        await update_host(self.metrics, self.images, certificates)
+        self._update_gauges()
+        update_standing(self.metrics, self.state, self._membership.standing(), self.clocks)
 
     def _update_gauges(self) -> None:
         update_gauges(

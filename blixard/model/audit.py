@@ -20,7 +20,8 @@ class AuditEvent(Value, frozen=True):
     the entry of the consensus log, 0 for a denied call. `count` is how often a denied call came
     within the time that one record stands for. `hash` covers the rest, with it `previous`, the
     hash of the record before. `tenant` is whose the resource is; empty in records of versions
-    before 0.6.0, and where it is the cluster's.
+    before 0.6.0, and where it is the cluster's. `address` is the caller's IP address, where the
+    call came over the network and its caller is known.
     """
 
     chain: str = ""
@@ -39,6 +40,7 @@ class AuditEvent(Value, frozen=True):
     previous: str = ""
     hash: str = ""
     tenant: str = ""
+    address: str = ""
 
 
 class AuditChain(Value, frozen=True):

@@ -37,6 +37,8 @@ SHARING_LEVEL = 6
 """The command level from which a node's record says whether it shares images."""
 FORGETTING_LEVEL = 7
 """The command level from which tokens that ended long ago leave the state."""
+CALLER_ADDRESS_LEVEL = 11
+"""The command level from which the audit log says from which address a change was asked for."""
 CLOCKS_LEVEL = 8
 """The command level from which a wrong clock of one member is no matter to the others: what is
 forgotten follows the state's age, and the state's clock can be put right."""
@@ -631,7 +633,7 @@ class Command(Value, frozen=True):
     `caller` the name that the caller gave itself, both for the audit log alone.
 
     `age_ms` is how old the state is now, and `seen_age_ms` how old the one was on which this was
-    decided. Members of an older level do not know these.
+    decided. Members of an older level do not know these, nor the caller's `address`.
     """
 
     level: int
@@ -646,6 +648,7 @@ class Command(Value, frozen=True):
     method: str = ""
     age_ms: int | UnsetType = UNSET
     seen_age_ms: int | UnsetType = UNSET
+    address: str | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder()

@@ -11,6 +11,7 @@ _EMPTY_ENDS = (
     b',"given":[]}',
     b',"directory":""}',
     b',"from_snapshot":""}',
+    b',"page_size":0,"page_token":""}',
     b',"from_index":0}',
     b',"home":""}',
     b',"platform":null}',

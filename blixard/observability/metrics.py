@@ -1,19 +1,24 @@
 """Prometheus metrics: every name, label and unit of the daemon, in one place.
 
-A label's values come from small fixed sets (wires, methods of the schema, codes, VM states),
-never from what a caller sent: each new combination is a time series for ever.
+A label's values come from small fixed sets (wires, methods of the schema, codes, VM states,
+members), never from what a caller sent: each new combination is a time series for ever.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from itertools import product
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Info
+from prometheus_client.core import GaugeMetricFamily, Metric, UnknownMetricFamily
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.process_collector import ProcessCollector
+from prometheus_client.registry import Collector
 
-from blixard.model.operation import MigrationWay, OperationRecord, OperationState
+from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
+from blixard.model.vm import VmState
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 
@@ -71,15 +76,14 @@ class Metrics:
             buckets=_COMMIT_SECONDS,
             registry=self.registry,
         )
-        self.vms = Gauge("blixard_vms", "VMs by state.", ("state",), registry=self.registry)
-        self.images = Gauge(
-            "blixard_images_total", "Images in the replicated state.", registry=self.registry
-        )
-        self.image_bytes = Gauge(
-            "blixard_image_bytes",
-            "Bytes of image content held by this node's store.",
+        self.vms = Gauge(
+            "blixard_vms",
+            "VMs of the whole cluster by state; the earlier name of blixard_cluster_vms.",
+            ("state",),
             registry=self.registry,
         )
+        self.cluster = ClusterMetrics(self.registry)
+        self.node = NodeMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
             "Images of which this node's copy is damaged or gone.",
@@ -107,6 +111,7 @@ class Metrics:
 
     def set_vms(self, by_state: Mapping[str, int]) -> None:
         """Set the number of VMs in each state; a state seen before and now missing has none."""
+        _by_vm_state(self.cluster.vms, by_state)
         self._vm_states |= by_state.keys()
         for state in self._vm_states:
             self.vms.labels(state).set(by_state.get(state, 0))
@@ -114,6 +119,86 @@ class Metrics:
     def render(self) -> bytes:
         """All metrics in Prometheus's text format, of type ``CONTENT_TYPE``."""
         return generate_latest(self.registry)
+
+
+def _by_vm_state(gauge: Gauge, by_state: Mapping[str, int]) -> None:
+    """Every state, so that a rule need not tell 0 from nothing."""
+    for state in VmState:
+        gauge.labels(state.value).set(by_state.get(state.value, 0))
+
+
+class ClusterMetrics(Collector):
+    """What every node says alike: of several nodes one takes the greatest, not the sum."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._images = self._image_bytes = 0
+        self.vms = Gauge(
+            "blixard_cluster_vms",
+            "VMs of the whole cluster by state.",
+            ("state",),
+            registry=registry,
+        )
+        self._operations = Gauge(
+            "blixard_cluster_operations",
+            "Operations that the cluster keeps, by kind and state.",
+            ("kind", "state"),
+            registry=registry,
+        )
+        registry.register(self)
+
+    def set_images(self, count: int, size_bytes: int) -> None:
+        """Set the number of images, and the bytes of their contents."""
+        self._images, self._image_bytes = count, size_bytes
+
+    def set_operations(self, counts: Mapping[tuple[OperationKind, OperationState], int]) -> None:
+        """Set the number of operations of each kind in each state."""
+        for kind, state in product(OperationKind, OperationState):
+            self._operations.labels(kind.value, state.value).set(counts.get((kind, state), 0))
+
+    def collect(self) -> Iterator[Metric]:
+        """The figures of images, under today's names and the earlier ones."""
+        images, size = "Images of the whole cluster", "Bytes of the cluster's images, each once"
+        earlier = "; the earlier name of blixard_cluster_"
+        yield GaugeMetricFamily("blixard_cluster_images", f"{images}.", self._images)
+        yield GaugeMetricFamily("blixard_cluster_image_bytes", f"{size}.", self._image_bytes)
+        # Without a type: it is no counter, and a gauge may not be called so.
+        yield UnknownMetricFamily("blixard_images_total", f"{images}{earlier}images.", self._images)
+        yield GaugeMetricFamily(
+            "blixard_image_bytes", f"{size}{earlier}image_bytes.", self._image_bytes
+        )
+
+
+class NodeMetrics:
+    """What this node has, and how it stands to the others."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        gauge = partial(Gauge, registry=registry)
+        self._vms = gauge("blixard_node_vms", "VMs of this node by state.", ("state",))
+        self.store_used = gauge(
+            "blixard_store_used_bytes", "Bytes that images take on this node's disk."
+        )
+        self.store_free = gauge(
+            "blixard_store_free_bytes",
+            "Bytes that more images may take here, by the disk and by p2p.max_cache_size_gb.",
+        )
+        self.leads = gauge("blixard_consensus_is_leader", "1 where this node leads, else 0.")
+        self.has_leader = gauge(
+            "blixard_consensus_has_leader", "1 where this node knows who leads, else 0."
+        )
+        self.certificate_end = gauge(
+            "blixard_certificate_end_timestamp_seconds",
+            "Unix time at which this node's certificate ends, and that of the CA.",
+            ("certificate",),
+        )
+        self.clock_offset = gauge(
+            "blixard_clock_offset_seconds",
+            "How far a member's clock is ahead of those of most voters, as this node has heard.",
+            ("member",),
+        )
+
+    def set_vms(self, by_state: Mapping[str, int]) -> None:
+        """Set the number of this node's VMs in each state."""
+        _by_vm_state(self._vms, by_state)
 
 
 _ENDED = (TransferPhase.DONE, TransferPhase.FAILED, TransferPhase.CANCELLED)
@@ -236,7 +321,7 @@ class TransportMetrics:
         )
         self.fallbacks = Counter(
             "blixard_transport_fallbacks_total",
-            "Those of them in which it stood in for the preferred one, which had failed.",
+            "Calls in which a transport stood in for the preferred one, which had failed.",
             labels,
             registry=registry,
         )

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 HIDDEN = "[redacted]"
 # A token's id is no secret and helps to find which one it was.
-_TOKEN = re.compile(r"(blxe?_[0-9a-f]{12}_)[A-Za-z0-9_-]+")
+_TOKEN = re.compile(r"(blxe?_[0-9a-f]{12}_|blxt_)[A-Za-z0-9_-]+")
 _BEARER = re.compile(r"(?i)\b(bearer|basic)(\s+)[A-Za-z0-9._~+/=-]{8,}")
 _PRIVATE_KEY = re.compile(
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", re.DOTALL

@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 import types
 import typing
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from typing import Any
 
@@ -19,20 +19,22 @@ from msgspec import UnsetType
 from blixard.model.base import Value
 from blixard.model.rule import NO_RULE, Rule
 from blixard.schema.descriptors import descriptor
+from blixard.schema.plain_keywords import with_keywords
 
 Json = dict[str, Any]
 
+# OpenAPI has no formats without a sign, and generators take 32 bits for one that they do not know.
 _INTEGERS: dict[int, Json] = {
-    FieldDescriptor.TYPE_UINT32: {"format": "uint32", "minimum": 0, "maximum": 2**32 - 1},
-    FieldDescriptor.TYPE_UINT64: {"format": "uint64", "minimum": 0, "maximum": 2**64 - 1},
+    FieldDescriptor.TYPE_UINT32: {"format": "int64", "minimum": 0, "maximum": 2**32 - 1},
+    FieldDescriptor.TYPE_UINT64: {"format": "int64", "minimum": 0},
     FieldDescriptor.TYPE_INT32: {"format": "int32", "minimum": -(2**31), "maximum": 2**31 - 1},
-    FieldDescriptor.TYPE_INT64: {"format": "int64", "minimum": -(2**63), "maximum": 2**63 - 1},
+    FieldDescriptor.TYPE_INT64: {"format": "int64"},
 }
 _SCALARS: dict[type, Json] = {
     bool: {"type": "boolean"},
     str: {"type": "string"},
     float: {"type": "number", "format": "double"},
-    bytes: {"type": "string", "contentEncoding": "base64"},
+    bytes: {"type": "string", "format": "byte", "contentEncoding": "base64"},
 }
 
 
@@ -41,18 +43,23 @@ Rules = Mapping[tuple[str, str], Rule]
 
 
 def components(
-    requests: Iterable[type[Value]], replies: Iterable[type[Value]], rules: Rules
+    requests: Iterable[type[Value]],
+    replies: Iterable[type[Value]],
+    rules: Rules,
+    always: Collection[tuple[str, str]],
 ) -> dict[str, Json]:
     """The schema of every Struct and enum that these reach, by name, sorted.
 
     A Struct that is in requests and in replies has its name for replies and, for requests,
     ``<Name>Input``.
+
+    :param always: fields of replies, as in `Rules`, that are never None though their type may be.
     """
     asked, told = _reached(requests), _reached(replies)
     shared = frozenset(cls.__name__ for cls in asked & told if issubclass(cls, Value))
     found: dict[str, Json] = {}
     for cls in told:
-        found[cls.__name__] = _struct(cls) if issubclass(cls, Value) else _enum(cls)
+        found[cls.__name__] = _struct(cls, always) if issubclass(cls, Value) else _enum(cls)
     for cls in asked:
         if issubclass(cls, Value):
             found[input_name(cls, shared)] = _request(cls, shared, rules)
@@ -90,12 +97,15 @@ def _enum(cls: type) -> Json:
     return {**_described(cls), "type": "string", "enum": [member.value for member in cls]}
 
 
-def _struct(cls: type[Value]) -> Json:
-    hints = typing.get_type_hints(cls)
+def _struct(cls: type[Value], always: Collection[tuple[str, str]]) -> Json:
+    hints = {
+        name: _not_none(hint) if (cls.__name__, name) in always else hint
+        for name, hint in typing.get_type_hints(cls).items()
+    }
     twins = descriptor(cls.__name__).fields_by_name
     fields = {name: _field(hint, twins[name], frozenset()) for name, hint in hints.items()}
-    always = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
-    return {**_described(cls), "type": "object", "required": always, "properties": fields}
+    carried = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
+    return {**_described(cls), "type": "object", "required": carried, "properties": fields}
 
 
 def _request(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
@@ -104,7 +114,8 @@ def _request(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
     fields, required = {}, []
     for name, hint in hints.items():
         rule = rules.get((cls.__name__, name), NO_RULE)
-        fields[name] = {**_field(hint, twins[name], shared), **rule.keywords}
+        given = _not_none(hint) if rule.required else hint
+        fields[name] = with_keywords(_field(given, twins[name], shared), rule.keywords)
         if rule.required:
             required.append(name)
     found = {**_described(cls), "type": "object", "properties": fields}
@@ -117,8 +128,7 @@ def _field(hint: Any, twin: FieldDescriptor, shared: frozenset[str]) -> Json:
     if UnsetType in typing.get_args(hint):
         return _field(hint.__args__[0], twin, shared)
     if isinstance(hint, types.UnionType):
-        (arm,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
-        return {"anyOf": [_field(arm, twin, shared), {"type": "null"}]}
+        return {"anyOf": [_field(_not_none(hint), twin, shared), {"type": "null"}]}
     origin = typing.get_origin(hint)
     if origin is tuple:
         return {"type": "array", "items": _field(hint.__args__[0], twin, shared)}
@@ -131,6 +141,13 @@ def _field(hint: Any, twin: FieldDescriptor, shared: frozenset[str]) -> Json:
     if hint is int:
         return {"type": "integer", **_INTEGERS[twin.type]}
     return dict(_SCALARS[hint])
+
+
+def _not_none(hint: Any) -> Any:
+    if types.NoneType not in typing.get_args(hint):
+        return hint
+    (arm,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
+    return arm
 
 
 def _described(cls: type) -> Json:

@@ -55,6 +55,13 @@ def from_certificate(
     return _of_record("certificate", record, now_ms)
 
 
+def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
+    """The caller that showed a good ticket, by the token that it stands for. As `from_token`."""
+    if record is None:
+        raise BlixardError(Code.UNAUTHENTICATED, "the ticket's token is unknown here")
+    return _of_record("token", record, now_ms)
+
+
 def _of_record(
     kind: Literal["token", "certificate"], record: TokenRecord, now_ms: int
 ) -> Principal:

@@ -3,7 +3,7 @@
 Envelope encryption: each text has a random data key, and the data key is wrapped by a key of
 the cluster. So a text can be handed to one node by handing it one data key. Both layers are
 AES-256-GCM (NIST SP 800-38D), bound by associated data to what the secret belongs to: a box
-cannot be moved to another VM. The cluster's two keys come from one file by HKDF (RFC 5869).
+cannot be moved to another VM. The cluster's keys come from one file by HKDF (RFC 5869).
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ class SecretBox:
         self.key_id = _derive(root, b"id")[:8].hex()
         self._wrapping = AESGCM(_derive(root, b"wrap"))
         self._fingerprinting = hmac.new(_derive(root, b"fingerprint"), digestmod="sha256")
+        # Not the key of fingerprints: whoever makes a VM is told that of any text.
+        self._ticket_key = _derive(root, b"ticket")
         self._random = random
 
     def __repr__(self) -> str:
@@ -53,6 +55,10 @@ class SecretBox:
         mac = self._fingerprinting.copy()  # several times as fast as to begin with the key
         mac.update(text.encode())
         return mac.hexdigest()
+
+    def sign_ticket(self, data: bytes) -> bytes:
+        """The signature of a ticket's bytes."""
+        return hmac.digest(self._ticket_key, data, "sha256")
 
     def seal(self, text: str, belongs_to: str) -> Sealed:
         """Encrypt a text. `belongs_to` names its place; it opens there alone."""

@@ -155,6 +155,7 @@ def _denied(core: Core, call: Call, resource: str, tenant: str, code: Code) -> A
         code=code.value,
         node=core.node,
         tenant=tenant,
+        address=call.address,
     )
 
 

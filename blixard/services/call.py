@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -19,7 +19,9 @@ class Call:
     `body` yields an upload's bytes in order and is None for the other kinds. `inputs` yields
     what a BIDIRECTIONAL caller sends after `request`, items of the same type, and ends when the
     caller has no more to say; it is None for the other kinds. `asked` is the node that was asked
-    and had this one carry the call out; empty where the caller asked this one.
+    and had this one carry the call out; empty where the caller asked this one. `address` is the
+    caller's IP address; empty on a Unix socket. `accepted` is told when a stream has been admitted,
+    perhaps more than once.
     """
 
     method: Method
@@ -32,6 +34,8 @@ class Call:
     body: AsyncIterator[bytes] | None = None
     inputs: AsyncIterator[Value] | None = None
     asked: str = ""
+    address: str = ""
+    accepted: Callable[[], None] | None = None
 
 
 class Dispatcher(Protocol):
@@ -52,19 +56,31 @@ class Dispatcher(Protocol):
         """The principal of a caller on a Unix socket; `uid` is None where a wire cannot see it."""
         ...
 
-    def authenticate(self, bearer: str) -> Principal:
-        """The principal of an API token. To be asked once for each call: it is counted.
+    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
+        """The principal of an API token. To be asked once for each call.
 
+        :param counted: whether the call counts against the caller's rate.
         :raises BlixardError: UNAUTHENTICATED for one unknown, expired or revoked;
             RESOURCE_EXHAUSTED for one that calls too often.
         """
         ...
 
-    def certified(self, certificate: bytes) -> Principal:
+    def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
         """The principal of a certificate (DER) that TLS has verified; as `authenticate`.
 
         :raises BlixardError: as `authenticate`.
         """
+        ...
+
+    def ticket(self, principal: Principal, method_key: str, name: str) -> str:
+        """A ticket that stands for the caller's token, in one call of a method for one VM.
+
+        :raises BlixardError: FAILED_PRECONDITION for a caller without a token.
+        """
+        ...
+
+    def redeem(self, ticket: str, method_key: str, name: str) -> Principal:
+        """The principal of a ticket that is shown for this call. Errors: as `authenticate`."""
         ...
 
     def observe(self, wire: str, method_key: str, code: str) -> None:
@@ -75,7 +91,7 @@ class Dispatcher(Protocol):
         """Why the daemon is not ready, or an empty string when it is."""
         ...
 
-    def metrics_text(self, principal: Principal) -> bytes:
+    async def metrics_text(self, principal: Principal) -> bytes:
         """The metrics in Prometheus text format.
 
         :raises BlixardError: PERMISSION_DENIED where the principal may not read them.

@@ -386,6 +386,9 @@ class Request:
             method=self.call.method.key,
             age_ms=age_ms,
             seen_age_ms=seen_age_ms,
+            address=(self.call.address or UNSET)
+            if state.level >= c.CALLER_ADDRESS_LEVEL
+            else UNSET,
         )
 
     def _owned(self, body: c.Body) -> c.Body:

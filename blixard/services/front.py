@@ -76,17 +76,29 @@ class Front:
             return self._behind.unix_principal(uid)
         return identity.from_unix_peer(uid, "" if uid is None else self._user_name(uid))
 
-    def authenticate(self, bearer: str) -> Principal:
+    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
         """As Dispatcher.authenticate: tokens are in the state, which is not there yet."""
         if self._behind is None:
             raise self._not_ready()
-        return self._behind.authenticate(bearer)
+        return self._behind.authenticate(bearer, counted=counted)
 
-    def certified(self, certificate: bytes) -> Principal:
+    def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
         """As Dispatcher.certified."""
         if self._behind is None:
             raise self._not_ready()
-        return self._behind.certified(certificate)
+        return self._behind.certified(certificate, counted=counted)
+
+    def ticket(self, principal: Principal, method_key: str, name: str) -> str:
+        """As Dispatcher.ticket."""
+        if self._behind is None:
+            raise self._not_ready()
+        return self._behind.ticket(principal, method_key, name)
+
+    def redeem(self, ticket: str, method_key: str, name: str) -> Principal:
+        """As Dispatcher.redeem."""
+        if self._behind is None:
+            raise self._not_ready()
+        return self._behind.redeem(ticket, method_key, name)
 
     def observe(self, wire: str, method_key: str, code: str) -> None:
         """As Dispatcher.observe."""
@@ -97,11 +109,11 @@ class Front:
         """As Dispatcher.readiness."""
         return self._reason() if self._behind is None else self._behind.readiness()
 
-    def metrics_text(self, principal: Principal) -> bytes:
+    async def metrics_text(self, principal: Principal) -> bytes:
         """As Dispatcher.metrics_text."""
         if self._behind is None:
             raise self._not_ready()
-        return self._behind.metrics_text(principal)
+        return await self._behind.metrics_text(principal)
 
     def _not_ready(self) -> BlixardError:
         return BlixardError(Code.UNAVAILABLE, f"not ready: {self._reason()}", retry_after=1.0)

@@ -35,6 +35,7 @@ from blixard.services.image_records import (
     wanted_text,
 )
 from blixard.services.importing import Finished, watched
+from blixard.services.pages import page
 from blixard.state.cluster import ClusterState
 
 
@@ -168,13 +169,14 @@ class ImageService:
     ) -> r.ListVmImagesReply:
         """All images, or all versions of one, by name and age."""
         state = ctx.core.state
-        return r.ListVmImagesReply(
-            images=tuple(
-                views.image(record, state)
-                for record in state.images_sorted()
-                if request.name in {"", record.name} and request.tenant in {"", record.owner}
-            )
+        found = (
+            record
+            for record in state.images_sorted()
+            if request.name in {"", record.name} and request.tenant in {"", record.owner}
         )
+        shown, token = page(found, request, lambda one: (one.name, one.created_at_ms, one.version))
+        images = tuple(views.image(record, state) for record in shown)
+        return r.ListVmImagesReply(images=images, next_page_token=token)
 
     async def delete_vm_image(self, ctx: Request, request: r.DeleteVmImageRequest) -> r.ImageReply:
         """Forget an image, and its bytes when no other name has them."""

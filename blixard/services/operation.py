@@ -21,6 +21,7 @@ from blixard.services.about import of
 from blixard.services.core import Core, Decision, Request
 from blixard.services.operation_forecast import forecast, look
 from blixard.services.operation_views import view
+from blixard.services.pages import page
 from blixard.state import capacity
 from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
@@ -83,17 +84,17 @@ async def list_operations(ctx: Request, request: r.ListOperationsRequest) -> r.L
     """
     state = ctx.core.state
     vm = state.vm(request.vm_name)
-    found = reversed(state.operations_sorted())
-    return r.ListOperationsReply(
-        operations=tuple(
-            view(one, state)
-            for one in found
-            if (one.vm == vm.uuid if vm else request.vm_name in {"", one.name})
-            and request.node in {"", one.source, one.target}
-            and request.tenant in {"", one.owner}
-            and not (request.running and one.ended)
-        )
+    found = (
+        one
+        for one in reversed(state.operations_sorted())
+        if (one.vm == vm.uuid if vm else request.vm_name in {"", one.name})
+        and request.node in {"", one.source, one.target}
+        and request.tenant in {"", one.owner}
+        and not (request.running and one.ended)
     )
+    shown, token = page(found, request, lambda one: ("", one.created_at_ms, one.id), falling=True)
+    operations = tuple(view(one, state) for one in shown)
+    return r.ListOperationsReply(operations=operations, next_page_token=token)
 
 
 async def get_operation(ctx: Request, request: r.GetOperationRequest) -> r.OperationReply:

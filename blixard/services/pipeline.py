@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
 from dataclasses import replace
 from functools import lru_cache, partial
@@ -26,7 +26,14 @@ from blixard.model.requests import FetchVmImageRequest, JoinClusterRequest
 from blixard.model.vm import VmSpec
 from blixard.observability.metrics import Metrics
 from blixard.schema.methods import Effect, Where
-from blixard.security import caller_certificate, enrolment, identity, policy, tokens
+from blixard.security import (
+    caller_certificate,
+    console_tickets,
+    enrolment,
+    identity,
+    policy,
+    tokens,
+)
 from blixard.security.principal import Principal
 from blixard.security.rates import Rates
 from blixard.security.secretbox import SecretBox
@@ -80,7 +87,7 @@ class Pipeline:
         *,
         metrics: Metrics,
         readiness: Callable[[], str],
-        before_metrics: Callable[[], None],
+        before_metrics: Callable[[], Awaitable[None]],
         user_name: Callable[[int], str],
         rates: Rates | None = None,
         decides: Callable[[], bool] = lambda: False,
@@ -92,6 +99,7 @@ class Pipeline:
         self._before_metrics = before_metrics
         self._user_name = user_name
         self._rates = rates or Rates(0, 0)
+        self._tickets = console_tickets.Tickets(core.secrets.sign_ticket)
         self.judge = Judge(core.now_ms)
         self._judging = Judging(self.judge)
         self.stopping = Stopping()
@@ -131,6 +139,8 @@ class Pipeline:
         that is not the caller's, and when the node stops if they would go on for ever.
         """
         vm = self._vm(call)
+        if call.accepted is not None:
+            call.accepted()
         async with aclosing(items):
             while True:
                 # Around each item alone: an item under way to the caller is not cut off.
@@ -255,22 +265,43 @@ class Pipeline:
         """Whoever may open the socket."""
         return identity.from_unix_peer(uid, "" if uid is None else self._user_name(uid))
 
-    def authenticate(self, bearer: str) -> Principal:
+    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
         """The principal of an API token or an enrolment token, which makes one call more.
 
         A wire asks once a call, before it reads or decodes more.
         """
         principal = self._principal(bearer)
-        self._rates.spend(principal, time.monotonic())
+        if counted:
+            self._rates.spend(principal, time.monotonic())
         return principal
 
-    def certified(self, certificate: bytes) -> Principal:
+    def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
         """The principal of a caller's certificate (DER), which makes one call more."""
         shown = _caller_of(certificate)
         record = self._core.state.tokens.get(shown.id)
         principal = identity.from_certificate(shown, record, now_ms=self._core.now_ms())
-        self._rates.spend(principal, time.monotonic())
+        if counted:
+            self._rates.spend(principal, time.monotonic())
         return principal
+
+    def ticket(self, principal: Principal, method_key: str, name: str) -> str:
+        """A ticket for the caller's token. What that may do is judged when the ticket is used."""
+        if not principal.token:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                "a ticket stands for a token: ask for it with one, over HTTPS",
+            )
+        until_ms = self._core.now_ms() + console_tickets.SECONDS * 1000
+        nonce = self._core.random(console_tickets.NONCE_BYTES)
+        return self._tickets.written(
+            console_tickets.Ticket(principal.token, method_key, name, until_ms, nonce)
+        )
+
+    def redeem(self, ticket: str, method_key: str, name: str) -> Principal:
+        """The principal of the token that a ticket stands for; asking for it was the call."""
+        now_ms = self._core.now_ms()
+        token = self._tickets.take(ticket, method_key, name, now_ms=now_ms)
+        return identity.from_ticket(self._core.state.tokens.get(token), now_ms=now_ms)
 
     def _principal(self, bearer: str) -> Principal:
         if bearer.startswith(enrolment.PREFIX):
@@ -289,11 +320,11 @@ class Pipeline:
         """Why the daemon is not ready, or ''; it answers reads while its clock alone is wrong."""
         return self._readiness() or self._core.clocks.trouble
 
-    def metrics_text(self, principal: Principal) -> bytes:
+    async def metrics_text(self, principal: Principal) -> bytes:
         """The metrics in Prometheus text format."""
         right = policy.Permission.METRICS
         self.judge.check(self._core.state, principal, right, _CLUSTER, right.value)
-        self._before_metrics()
+        await self._before_metrics()
         return self._metrics.render()
 
 

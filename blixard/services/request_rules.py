@@ -41,6 +41,7 @@ from blixard.services import checks_images as images
 from blixard.services import checks_joining as joining
 from blixard.services import checks_placement as placement
 from blixard.services import guest_checks as guest
+from blixard.services.pages import PAGED
 
 DAY = 24 * 3600
 STOP_SECONDS_MAX = DAY
@@ -55,6 +56,8 @@ DOMAIN_MAX = 255
 TOKEN_NAME_MAX = 128
 OPERATION_ID_MAX = 32
 REASON_MAX = 256
+SIZE_MAX = 2**63 - 1
+"""Of sizes and offsets: the OpenAPI document has no numbers without a sign."""
 
 
 def _said(missing: str, rule: Rule = NO_RULE, **least: int) -> Rule:
@@ -95,9 +98,11 @@ def _one_of(known: frozenset[str]) -> Rule:
     return Rule(check, {"enum": ["", *sorted(known)]})
 
 
-def _not_negative(value: int, field: str) -> None:
+def _size(value: int, field: str) -> None:
     if value < 0:
         raise invalid(field, f"{value} is too small: at least 0")
+    if value > SIZE_MAX:
+        raise invalid(field, f"{value} is too large: at most {SIZE_MAX}")
 
 
 def _path(value: str, field: str) -> None:
@@ -139,7 +144,7 @@ _SPEC = {
 }
 _NEW_VM = {**_OWNER, **_SPEC, "power": _NEW_POWER}
 _STOP = {**_VM, "timeout_seconds": _seconds(STOP_SECONDS_MAX)}
-_SIZE = Rule(_not_negative, {"minimum": 0})
+_SIZE = Rule(_size, {"minimum": 0})
 _IMAGE = {"name": IMAGE_NAME, "version": IMAGE_VERSION}
 _IMPORT = {**_IMAGE_OWNER, **_IMAGE, "metadata": images.METADATA}
 _IMPORT |= dict.fromkeys(("sha256", "checksum"), image_sources.CHECKSUM)
@@ -206,7 +211,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
     r.ResetVmRequest: _VM,
     r.DeleteVmRequest: _VM,
     r.GetVmStatusRequest: _VM,
-    r.ListVmsRequest: _OWNER,
+    r.ListVmsRequest: {**_OWNER, **PAGED},
     r.ListAuditEventsRequest: {
         **_IMAGE_OWNER,
         "method": _one_of(audit_search.METHODS_KNOWN),
@@ -241,7 +246,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
     },
     r.CopyFromVmRequest: {**_VM, **guest.PLACE},
     r.MigrateVmRequest: {"vm_name": VM_NAME, "target_node_id": optional(VM_NAME)},
-    r.ListOperationsRequest: {**_OWNER, **_NODE, "vm_name": optional(VM_NAME)},
+    r.ListOperationsRequest: {**_OWNER, **PAGED, **_NODE, "vm_name": optional(VM_NAME)},
     r.GetOperationRequest: {**_OPERATION, "wait_seconds": _seconds(WAIT_SECONDS_MAX)},
     r.FollowOperationRequest: _OPERATION,
     r.CancelOperationRequest: _OPERATION,
@@ -269,7 +274,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
     r.DeleteVolumeRequest: {"name": VM_NAME},
     r.ApplyVolumeRequest: {**_OWNER, "name": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)},
     r.GetVolumeRequest: {"name": VM_NAME, "wait_seconds": _seconds(WAIT_SECONDS_MAX)},
-    r.ListVolumesRequest: _OWNER,
+    r.ListVolumesRequest: {**_OWNER, **PAGED},
     r.ShareVmImageRequest: {
         **_IMPORT,
         "path": Rule(_path, v.absolute(PATH_MAX), required=True),
@@ -287,12 +292,13 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         "url": Rule(lambda value, field: parse_url(value), {"maxLength": URL_MAX}, required=True),
     },
     r.ApplyVmImageRequest: {
+        "size_bytes": _SIZE,
         **_IMPORT,
         "placing_mask": images.PLACING_MASK,
         "placing": images.WHERE,
     },
     r.GetVmImageRequest: {**_MAYBE_IMAGE, "sha256": optional(SHA256)},
-    r.ListVmImagesRequest: _IMAGE_OWNER,
+    r.ListVmImagesRequest: {**_IMAGE_OWNER, **PAGED},
     r.DeleteVmImageRequest: _IMAGE,
     r.VerifyVmImageRequest: _IMAGE,
     r.ExportVmImageRequest: _IMAGE,

@@ -72,6 +72,8 @@ class Router:
         self.unix_principal = pipeline.unix_principal
         self.authenticate = pipeline.authenticate
         self.certified = pipeline.certified
+        self.ticket = pipeline.ticket
+        self.redeem = pipeline.redeem
         self.observe = pipeline.observe
         self.readiness = pipeline.readiness
         self.metrics_text = pipeline.metrics_text

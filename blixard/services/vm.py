@@ -22,6 +22,7 @@ from blixard.services.barring import barred_for_new
 from blixard.services.console import read_console
 from blixard.services.console_session import Consoles
 from blixard.services.core import Core, Decision, Request
+from blixard.services.pages import page
 from blixard.services.vm_adopt import adopt_vm
 from blixard.services.vm_import import import_vm
 from blixard.services.waiting import wait_vm
@@ -265,15 +266,16 @@ class VmService:
     async def list_vms(self, ctx: Request, request: r.ListVmsRequest) -> r.ListVmsReply:
         """The VMs that match every filter, by name."""
         wanted, state = request.labels.items(), ctx.core.state
-        return r.ListVmsReply(
-            vms=tuple(
-                views.vm(record, state)
-                for record in state.vms_sorted()
-                if request.node in {"", record.node}
-                and request.tenant in {"", record.owner}
-                and wanted <= record.spec.labels.items()
-            )
+        found = (
+            record
+            for record in state.vms_sorted()
+            if request.node in {"", record.node}
+            and request.tenant in {"", record.owner}
+            and wanted <= record.spec.labels.items()
         )
+        shown, token = page(found, request, lambda record: (record.name, 0, ""))
+        vms = tuple(views.vm(record, state) for record in shown)
+        return r.ListVmsReply(vms=vms, next_page_token=token)
 
     async def get_vm_status(self, ctx: Request, request: r.GetVmStatusRequest) -> r.VmReply:
         """One VM."""

@@ -13,6 +13,7 @@ from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.disks import VolumePlan, plan_volume
 from blixard.services import views
 from blixard.services.core import Core, Decision, Request
+from blixard.services.pages import page
 from blixard.state.cluster import ClusterState
 
 
@@ -96,15 +97,15 @@ class VolumeService:
         state = ctx.core.state
         holders = state.volume_holders()
         found = (views.volume(v, holders.get(v.name)) for v in state.volumes_sorted())
-        return r.ListVolumesReply(
-            volumes=tuple(
-                volume
-                for volume in found
-                if request.node in {"", volume.node}
-                and request.vm in {"", volume.attached_to}
-                and request.tenant in {"", volume.tenant}
-            )
+        wanted = (
+            volume
+            for volume in found
+            if request.node in {"", volume.node}
+            and request.vm in {"", volume.attached_to}
+            and request.tenant in {"", volume.tenant}
         )
+        volumes, token = page(wanted, request, lambda volume: (volume.name, 0, ""))
+        return r.ListVolumesReply(volumes=volumes, next_page_token=token)
 
 
 async def _settle(core: Core, name: str, seconds: float) -> None:

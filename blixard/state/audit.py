@@ -43,6 +43,7 @@ def describe(
         request_id=command.request_id,
         node=command.proposer,
         tenant=words.owner(before, command, resource) if told else "",
+        address=command.address or "",
     )
 
 

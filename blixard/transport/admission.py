@@ -83,16 +83,17 @@ class Admission:
         return BlixardError(code, message)
 
 
-def origin_of(member: NodeIdentity, principal: bytes | None) -> Origin:
+def origin_of(member: NodeIdentity, principal: bytes | None, address: str = "") -> Origin:
     """Who made a call, on the word of the member that sends it; without one, that member itself.
 
     :param principal: in MessagePack.
+    :param address: that of the caller.
     :raises BlixardError: INVALID_ARGUMENT where it is none.
     """
     if not principal:
         return Origin(identity.from_member(member.name), asked=member.name)
     try:
-        return Origin(_principal.decode(principal), asked=member.name)
+        return Origin(_principal.decode(principal), asked=member.name, address=address)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise BlixardError(
             Code.INVALID_ARGUMENT, f"{member.name} names no caller that is known here: {error}"

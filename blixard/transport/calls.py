@@ -28,10 +28,11 @@ _BEARER = "bearer "
 
 @dataclass(frozen=True)
 class Origin:
-    """Who calls, and the node that was asked, where that is another one."""
+    """Who calls and from which address, and the node that was asked, where that is another one."""
 
     principal: Principal
     asked: str = ""
+    address: str = ""
 
 
 def find_method(key: str) -> Method:
@@ -49,7 +50,9 @@ def find_method(key: str) -> Method:
     return found
 
 
-def authenticate(dispatcher: Dispatcher, authorization: str | None) -> Principal:
+def authenticate(
+    dispatcher: Dispatcher, authorization: str | None, *, counted: bool = True
+) -> Principal:
     """The principal of an ``Authorization`` value. :raises BlixardError: UNAUTHENTICATED."""
     if not authorization:
         raise BlixardError(
@@ -57,7 +60,7 @@ def authenticate(dispatcher: Dispatcher, authorization: str | None) -> Principal
         )
     if not authorization.lower().startswith(_BEARER):
         raise BlixardError(Code.UNAUTHENTICATED, "Authorization must read: Bearer blx_...")
-    return dispatcher.authenticate(authorization[len(_BEARER) :].strip())
+    return dispatcher.authenticate(authorization[len(_BEARER) :].strip(), counted=counted)
 
 
 def check_reader(principal: Principal) -> None:

@@ -35,5 +35,12 @@ class Limits:
     keepalive_seconds: float = 30.0
     """How often the connection of a silent bidirectional call is tried, and gRPC's any."""
 
+    quiet_seconds: float = 15.0
+    """How long a stream says nothing at most: half of the shortest time that proxies are given."""
+
+    head_seconds: float = 1.0
+    """How long the headers of a stream that is accepted wait for its first item. What its method
+    refuses at once, such as a name that nothing has, is still told by the status."""
+
     linger_seconds: float = 5.0
     """How long the rest of a refused request is read and dropped, so that the refusal arrives."""

@@ -5,7 +5,7 @@ gRPC statuses are names here: only ``transport.grpc`` knows the library.
 
 from __future__ import annotations
 
-from blixard.model.errors import Code
+from blixard.model.errors import BlixardError, Code
 
 HTTP_STATUS: dict[Code, int] = {
     Code.INVALID_ARGUMENT: 400,
@@ -21,6 +21,25 @@ HTTP_STATUS: dict[Code, int] = {
     Code.UNSUPPORTED: 501,
     Code.INTERNAL: 500,
 }
+
+TOO_LONG, TOO_OFTEN = 413, 429
+
+
+class TooLongError(BlixardError):
+    """A request is longer than a wire takes."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(Code.RESOURCE_EXHAUSTED, message)
+
+
+def http_status(error: BlixardError) -> int:
+    """The status of an error. 507 is left for what is full: the others are the caller's to mend."""
+    if isinstance(error, TooLongError):
+        return TOO_LONG
+    if error.code is Code.RESOURCE_EXHAUSTED and error.retry_after is not None:
+        return TOO_OFTEN
+    return HTTP_STATUS[error.code]
+
 
 GRPC_STATUS: dict[Code, str] = {
     Code.INVALID_ARGUMENT: "INVALID_ARGUMENT",

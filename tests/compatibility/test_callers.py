@@ -12,9 +12,14 @@ from typing import Any
 
 import pytest
 
+from blixard.client import Client
+from blixard.model.cluster import Role
+from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.compatibility.test_data import differences
 from tests.compatibility.version import COMMIT, run_with, worked
+from tests.conftest import Daemons
 from tests.support.daemon import ROOT, DaemonProcess
+from tests.support.hasty import HASTY
 from tests.support.history import program_of
 
 pytestmark = pytest.mark.slow
@@ -65,6 +70,30 @@ def test_the_python_client(earlier: Path, daemon: DaemonProcess, tmp_path: Path)
     assert (seen["volumes"][0]["attached_to"], seen["audit_holds"]) == ("web", True)
     today = json.loads(worked(ROOT, "look", daemon.endpoint))
     assert list(differences(seen, today)) == []
+
+
+def test_quiet_streams_gzip_and_newer_statuses(
+    earlier: Path, daemons: Daemons, tmp_path: Path
+) -> None:
+    limits = {"limits.calls_per_second": "5", "limits.calls_at_once": "1"}
+    daemon = daemons(settings={**limits, "transport.http.max_body_size": "8192"}, prelude=HASTY)
+    daemon.start()
+    (tmp_path / "disk").write_bytes(b"boot")
+    with Client(daemon.endpoint) as client:
+        client.upload_image(tmp_path / "disk", "disk", "1")
+        spec = VmSpec(name="web", image="disk", labels=dict.fromkeys("abcde", "x" * 1000))
+        client.create_vm(spec, power=Power.RUNNING)
+        client.wait_vm("web", [WaitCondition.RUNNING])
+        token = client.create_token("old", Role.OPERATOR)
+    program = str(Path(__file__).with_name("wires.py"))
+    endpoints = (daemon.https_endpoint, daemon.grpc_tls_endpoint)
+    told = run_with(earlier, program, *endpoints, daemon.ca_file, token)
+    assert json.loads(told) == {
+        "labels": [5000, 5000],
+        "quiet": ["", "", []],
+        "too often": [["resource_exhausted", True]] * 2,
+        "too long": ["resource_exhausted"] * 2,
+    }
 
 
 def test_the_command(earlier: Path, daemon: DaemonProcess, tmp_path: Path) -> None:

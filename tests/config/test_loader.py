@@ -184,7 +184,7 @@ def test_a_setting_of_an_unknown_table_names_the_tables_that_there_are(file: Pat
     found = problems(file, {}, {"transport.quic.bind_address": "x:1", "transport.grcp.port": "1"})
     assert found == (
         "command line: transport.quic.bind_address: unknown table transport.quic; "
-        "known: grpc, http, iroh, mode, strategy",
+        "known: grpc, http, iroh, mode, strategy, trusted_proxies",
         "command line: transport.grcp.port: unknown table transport.grcp; did you mean grpc?",
     )
 

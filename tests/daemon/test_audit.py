@@ -77,6 +77,7 @@ def test_the_callers_name_arrives_over_every_wire(daemon: DaemonProcess) -> None
             (event,) = made[0].audit_events(vm=f"web{number}")
             assert (event.caller, event.method) == ("AWX job 42", "VmService/CreateVm")
             assert event.principal.startswith("token:ci" if number > 1 else "unix:")
+            assert event.address == ("127.0.0.1" if number > 1 else "")
         with pytest.raises(BlixardError, match=r"audit\.read"):
             list(made[2].audit_events())
 

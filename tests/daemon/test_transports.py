@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import AsyncIterator
 
+import aiohttp
 import pytest
 
 from blixard.client.aio import AsyncClient
@@ -69,6 +71,30 @@ async def test_calls_prefer_quic_fall_back_and_return(cluster: Cluster) -> None:
         before = calls(await client.transport_status(), IROH)
         while calls(await look(client), IROH) == before:
             await asyncio.sleep(0.1)  # the next probe is up to half a minute away
+
+
+async def test_the_callers_address_and_a_ticket_pass_from_node_to_node(cluster: Cluster) -> None:
+    leader = await cluster.leader()
+    (other,) = (daemon for name, daemon in cluster.daemons.items() if name != leader)
+    async with AsyncClient(other.endpoint) as local:
+        token = await local.create_token("panel", Role.OPERATOR)
+        async with AsyncClient(other.https_endpoint, token=token, ca_file=other.ca_file) as client:
+            await client.create_volume("data", 1)
+        (event,) = [one async for one in local.audit_events(method="CreateVolume")]
+        assert (event.node, event.address) == (leader, "127.0.0.1")
+        assert (await local.verify_audit()).whole
+
+    method, bearer = "VmService/OpenVmConsole", {"Authorization": f"Bearer {token}"}
+    connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=other.ca_file))
+    async with aiohttp.ClientSession(connector=connector) as session:
+        asked = {"method": method, "name": "web1"}
+        reply = await session.post(f"{other.https_endpoint}/ticket", json=asked, headers=bearer)
+        async with session.ws_connect(
+            f"{cluster.daemons[leader].https_endpoint}/v1/{method}",
+            params={"request": '{"name": "web1"}'},
+            protocols=("blixard", (await reply.json())["ticket"]),
+        ) as ws:
+            assert (await ws.receive_json())["error"]["message"] == "there is no VM web1"
 
 
 async def test_raft_takes_quic_and_bears_its_loss() -> None:

@@ -186,7 +186,7 @@ def bad_bodies() -> str:
             ("a number too large", b'{"spec":{"name":"web","vcpus":1' + b"0" * 1000 + b"}}", 400),
             ("deeply nested", deep, 400),
             ("deeply nested lists", b'{"spec":' + b"[" * 1_000_000, 400),
-            ("too long", b" " * (4 * MIB + 1), 507),
+            ("too long", b" " * (4 * MIB + 1), 413),
         ):
             got, reply = here.ask(CREATE, data)
             require(got == status, f"{what}: {got} {reply}")
@@ -197,7 +197,7 @@ def bad_bodies() -> str:
             require(got == 200, f"{kind}: the content decides, not its label: {got} {reply}")
         got, reply = here.ask(LIST, b"{}", {"Content-Encoding": "gzip"})
         require((got, reply["error"]["field"]) == (400, "Content-Encoding"), f"{got} {reply}")
-    return "400 with the field; 507 for what is too long; the content type is not looked at"
+    return "400 with the field; 413 for what is too long; the content type is not looked at"
 
 
 def wrong_role() -> str:

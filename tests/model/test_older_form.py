@@ -18,6 +18,7 @@ from blixard.schema.methods import METHODS
 SINCE = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
 SINCE |= {"new_tenant", "delegated", "platform", "home", "given"}
 SINCE |= {"from_snapshot", "directory"}
+SINCE |= {"page_size", "page_token"}
 IMPORTS = {"tenant", "checksum"}
 OLDER = {
     r.ShareVmImageRequest: IMPORTS,
@@ -60,8 +61,8 @@ def test_a_spec_that_says_nothing_newer_has_its_older_form() -> None:
 @pytest.mark.parametrize(
     "request_",
     [
-        r.ListVmsRequest(tenant="acme"),
-        r.ListVmsRequest(labels={"a": "b", "tenant": ""}, tenant="acme"),
+        r.ListVmsRequest(tenant="acme", page_size=1),
+        r.ListVmsRequest(labels={"a": "b", "tenant": ""}, tenant="acme", page_token="a"),
         r.CreateTokenRequest(tenants=("acme",), delegated=True),
         r.GetVmStatusRequest(name=',"tenant":""}'),
         g.GetTenantQuotaRequest(),

@@ -34,8 +34,7 @@ def test_every_name_is_exposed_with_its_value() -> None:
     metrics.peers_refused.labels("no_member").inc()
     metrics.applied_index.set(17)
     metrics.commit_seconds.observe(0.004)
-    metrics.images.set(2)
-    metrics.image_bytes.set(1 << 40)
+    metrics.cluster.set_images(2, 1 << 40)
     values = scraped(metrics)
     assert values[key("blixard_build_info", version="1.2.3", node="n1")] == 1
     assert values[key("blixard_requests_total", **call, code="ok")] == 2
@@ -46,8 +45,9 @@ def test_every_name_is_exposed_with_its_value() -> None:
     assert values[key("blixard_consensus_applied_index")] == 17
     assert values[key("blixard_consensus_commit_seconds_bucket", le="0.005")] == 1
     assert values[key("blixard_consensus_commit_seconds_bucket", le="0.0025")] == 0
-    assert values[key("blixard_images_total")] == 2
+    assert values[key("blixard_images_total")] == values[key("blixard_cluster_images")] == 2
     assert values[key("blixard_image_bytes")] == 1 << 40
+    assert values[key("blixard_cluster_image_bytes")] == 1 << 40
     assert values[key("blixard_process_start_time_seconds")] > 1e9
     assert CONTENT_TYPE.startswith("text/plain; version=")
 

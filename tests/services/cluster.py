@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -99,7 +100,7 @@ async def pair(first: InProcessNode, folder: Path) -> AsyncIterator[Pair]:
                 cores[number],
                 metrics=first.node.metrics,
                 readiness=lambda: "",
-                before_metrics=lambda: None,
+                before_metrics=lambda: asyncio.sleep(0),
                 user_name=str,
             )
             made.nodes[number] = node

@@ -67,10 +67,10 @@ async def test_whoever_has_the_host_cannot_be_locked_out(node: InProcessNode) ->
         assert caught.value.code is Code.PERMISSION_DENIED
     admin = Principal(kind="token", name="ci", role=Role.ADMIN)
     with pytest.raises(BlixardError, match="by policy oops"):
-        node.pipeline.metrics_text(admin)
+        await node.pipeline.metrics_text(admin)
     await by_unix(node, DELETE, g.DeletePolicyRequest(name="oops"))
     await node.call("VmService/ListVms", r.ListVmsRequest())
-    assert node.pipeline.metrics_text(admin)
+    assert await node.pipeline.metrics_text(admin)
 
 
 async def test_a_tenant_is_not_widened_by_a_permit(node: InProcessNode) -> None:

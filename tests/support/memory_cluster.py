@@ -140,7 +140,7 @@ class MemoryCluster:
     def unix_principal(self, uid: int | None) -> Principal:
         return ADMIN
 
-    def authenticate(self, bearer: str) -> Principal:
+    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
         if bearer != self.bearer:
             raise BlixardError(Code.UNAUTHENTICATED, "this token is not known")
         return Principal(kind="token", name="ci", role=Role.OPERATOR)
@@ -148,7 +148,7 @@ class MemoryCluster:
     def readiness(self) -> str:
         return ""
 
-    def metrics_text(self, principal: Principal) -> bytes:
+    async def metrics_text(self, principal: Principal) -> bytes:
         return b""
 
     def names(self) -> list[str]:

@@ -65,18 +65,18 @@ class ScriptedDispatcher:
     def unix_principal(self, uid: int | None) -> Principal:
         return Principal(kind="unix", name=str(uid), role=Role.ADMIN)
 
-    def authenticate(self, bearer: str) -> Principal:
+    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
         if bearer != TOKEN:
             raise BlixardError(Code.UNAUTHENTICATED, "unknown token")
         return Principal(kind="token", name="tester", role=Role.OPERATOR)
 
-    def certified(self, certificate: bytes) -> Principal:
+    def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
         raise BlixardError(Code.UNAUTHENTICATED, "unknown certificate")
 
     def readiness(self) -> str:
         return self.not_ready
 
-    def metrics_text(self, principal: Principal) -> bytes:
+    async def metrics_text(self, principal: Principal) -> bytes:
         if principal.name == "nobody":
             raise BlixardError(Code.PERMISSION_DENIED, "nobody may not read metrics")
         return b"# HELP blixard_up 1 while it runs\nblixard_up 1\n"

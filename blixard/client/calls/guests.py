@@ -45,7 +45,7 @@ class GuestCalls(Calls):
             async for chunk in chunks:
                 if chunk.moved_to:
                     on_move(chunk.moved_to)
-                else:
+                elif chunk.data:  # a quiet stream says that it lives
                     yield chunk.data
 
     async def open_console(
@@ -67,7 +67,7 @@ class GuestCalls(Calls):
             async for chunk in chunks:
                 if chunk.moved_to:
                     on_move(chunk.moved_to)
-                else:
+                elif chunk.data:
                     yield chunk.data
 
     async def open_display(

@@ -137,10 +137,13 @@ class GetVmImageRequest(Value, frozen=True):
 class ListVmImagesRequest(Value, frozen=True):
     name: str = ""
     tenant: str = ""
+    page_size: int = 0
+    page_token: str = ""
 
 
 class ListVmImagesReply(Value, frozen=True):
     images: tuple[Image, ...] = ()
+    next_page_token: str = ""
 
 
 class DeleteVmImageRequest(Value, frozen=True):

@@ -35,10 +35,13 @@ class ListOperationsRequest(Value, frozen=True):
     node: str = ""
     running: bool = False
     tenant: str = ""
+    page_size: int = 0
+    page_token: str = ""
 
 
 class ListOperationsReply(Value, frozen=True):
     operations: tuple[Operation, ...] = ()
+    next_page_token: str = ""
 
 
 class GetOperationRequest(Value, frozen=True):

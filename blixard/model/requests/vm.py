@@ -139,10 +139,13 @@ class ListVmsRequest(Value, frozen=True):
     node: str = ""
     labels: dict[str, str] = {}
     tenant: str = ""
+    page_size: int = 0
+    page_token: str = ""
 
 
 class ListVmsReply(Value, frozen=True):
     vms: tuple[Vm, ...] = ()
+    next_page_token: str = ""
 
 
 class VmReply(Value, frozen=True):

@@ -57,10 +57,13 @@ class ListVolumesRequest(Value, frozen=True):
     node: str = ""
     vm: str = ""
     tenant: str = ""
+    page_size: int = 0
+    page_token: str = ""
 
 
 class ListVolumesReply(Value, frozen=True):
     volumes: tuple[Volume, ...] = ()
+    next_page_token: str = ""
 
 
 class VolumeReply(Value, frozen=True):

@@ -50,6 +50,8 @@ class Link:
         body = {name: value for name, value in asdict(event).items() if name != "hash"}
         if not event.tenant:  # as members of older versions write it: their chains must agree
             del body["tenant"]
+        if not event.address:
+            del body["address"]
         data = _encoder.encode(body)
         self.hash = hashlib.sha256(data).hexdigest()
         self.index = max(self.index, event.index)

@@ -151,7 +151,7 @@ class Trail:
 
 
 def _merge(into: dict[_Key, AuditEvent], event: AuditEvent) -> None:
-    who, about = (event.principal, event.caller), (event.resource, event.tenant)
+    who, about = (event.principal, event.caller, event.address), (event.resource, event.tenant)
     key = (*who, event.method, *about, event.code)
     old = into.get(key)
     into[key] = event if old is None else replace(old, count=old.count + event.count)

@@ -41,6 +41,7 @@ class Connection(asyncio.Protocol):
     :param find: the handler of a call; None where there is none.
     :param memory: what this client may have us hold.
     :param among: those that are open; it adds itself, and takes itself away.
+    :param host: the client's address; empty on a Unix socket.
     """
 
     def __init__(
@@ -50,7 +51,9 @@ class Connection(asyncio.Protocol):
         memory: Allowance,
         turns: Turns,
         among: dict[Connection, None],
+        host: str,
     ) -> None:
+        self._host = host
         self._find = find
         self._limits = limits
         self._memory = memory
@@ -258,7 +261,9 @@ class Connection(asyncio.Protocol):
             return
         handler = self._find(Details(said.get(":path", ""), metadata)) or _MISSING
         limit = self._limits.max_request_bytes
-        call = ServerCall(self._session, self.flush, stream, handler, metadata, limit, self._memory)
+        call = ServerCall(
+            self._session, self.flush, stream, handler, metadata, limit, self._memory, self._host
+        )
         self._calls[stream] = call
         task = self._tasks[stream] = spawn(call.run(), name="grpc-call", on_failure=_failed)
         task.add_done_callback(partial(self._ended, stream))

@@ -9,6 +9,7 @@ from urllib.parse import quote, unquote
 import grpc
 
 from blixard.model.errors import BlixardError, Code
+from blixard.transport.grpc.details import DETAILS_KEY, details_of
 from blixard.transport.status import GRPC_STATUS
 
 CODE_KEY = "blixard-code"
@@ -22,16 +23,28 @@ _CODE = {status: code for code, status in _STATUS.items()}
 # grpc percent-encodes the message, so a character may take twelve bytes.
 _MESSAGE_BYTES_MAX = 6000
 _FIELD_BYTES_MAX = 500
+# The details repeat the message twice, in base64.
+_DETAILED_BYTES_MAX = 1400
 
 
-def status_of(error: BlixardError) -> tuple[grpc.StatusCode, str, tuple[tuple[str, str], ...]]:
-    """What to end a call with: status, details, trailing metadata."""
-    trailing = [(CODE_KEY, error.code.value)]
-    if error.field:
-        trailing.append((FIELD_KEY, quote(_cut(error.field, _FIELD_BYTES_MAX), safe=".[]_-")))
+def status_of(
+    error: BlixardError, status: grpc.StatusCode | None = None
+) -> tuple[grpc.StatusCode, str, tuple[tuple[str, str | bytes], ...]]:
+    """What to end a call with: status, details, trailing metadata.
+
+    :param status: in place of the one that belongs to the error's code.
+    """
+    status = status or _STATUS[error.code]
+    message, field = _cut(error.message, _MESSAGE_BYTES_MAX), _cut(error.field, _FIELD_BYTES_MAX)
+    trailing: list[tuple[str, str | bytes]] = [(CODE_KEY, error.code.value)]
+    if field:
+        trailing.append((FIELD_KEY, quote(field, safe=".[]_-")))
     if error.retry_after is not None:
         trailing.append((RETRY_AFTER_KEY, repr(float(error.retry_after))))
-    return _STATUS[error.code], _cut(error.message, _MESSAGE_BYTES_MAX), tuple(trailing)
+    if len(quote(message, safe=" ")) <= _DETAILED_BYTES_MAX:
+        told = BlixardError(error.code, message, field=field, retry_after=error.retry_after)
+        trailing.append((DETAILS_KEY, details_of(told, status.value[0])))
+    return status, message, tuple(trailing)
 
 
 def error_of(

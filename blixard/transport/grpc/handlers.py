@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import grpc
@@ -28,6 +30,7 @@ from blixard.transport.calls import (
 )
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.limits import Limits
+from blixard.transport.pulse import Pulse
 
 WIRE = "grpc"
 REQUEST_ID_KEY = "blixard-request-id"
@@ -43,6 +46,8 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
 
     Messages arrive as bytes and are decoded here, because grpc answers INTERNAL where its own
     deserialiser fails.
+
+    :param pulse: whether quiet streams show that they live; between members there is no proxy.
     """
 
     def __init__(
@@ -53,7 +58,9 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         observer: Observer,
         limits: Limits,
         wire: str = WIRE,
+        pulse: bool = False,
     ) -> None:
+        self._pulse = pulse
         self._wire = wire
         self._dispatcher = dispatcher
         self._identify = identify
@@ -135,13 +142,20 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
 
     async def _answer(self, call: Call, context: Any) -> None:
         """Send a stream's items. :raises ConnectionError: where the caller has stopped reading."""
-        async with aclosing(run_stream(self._dispatcher, call)) as items:
+        begin = partial(context.send_initial_metadata, ())
+        pulse = Pulse(call.method, self._limits, begin, partial(self._write, context))
+        if self._pulse:
+            call = replace(call, accepted=pulse.accepted)
+        async with aclosing(pulse), aclosing(run_stream(self._dispatcher, call)) as items:
             async for item in items:
-                try:
-                    async with asyncio.timeout(self._limits.write_seconds):
-                        await context.write(convert.encode(item))
-                except TimeoutError as error:
-                    raise ConnectionResetError("the caller has stopped reading") from error
+                await pulse.send(item)
+
+    async def _write(self, context: Any, item: Value) -> None:
+        try:
+            async with asyncio.timeout(self._limits.write_seconds):
+                await context.write(convert.encode(item))
+        except TimeoutError as error:
+            raise ConnectionResetError("the caller has stopped reading") from error
 
     def _unknown(self, path: str) -> Callable[[Any, Any], Any]:
         async def unknown(_: Any, context: Any) -> None:
@@ -150,7 +164,9 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
                     self._identify(context)
                     find_method(path.removeprefix(f"/{PACKAGE}."))
             except BlixardError as error:
-                await abort(context, error)
+                # The status is the one that gRPC prescribes; our code stays that of every wire.
+                missing = error.code is Code.NOT_FOUND
+                await abort(context, error, grpc.StatusCode.UNIMPLEMENTED if missing else None)
 
         return unknown
 
@@ -169,6 +185,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             request=request,
             principal=origin.principal,
             asked=origin.asked,
+            address=origin.address,
             wire=self._wire,
             request_id=str(metadata.get(REQUEST_ID_KEY, "")),
             caller=str(metadata.get(CALLER_KEY, "")),
@@ -237,11 +254,13 @@ def _frame(method: Method, data: bytes) -> Any:
         ) from error
 
 
-async def abort(context: Any, error: BlixardError | ConnectionError) -> bytes:
-    """End the call with an error's status; `abort` always raises."""
+async def abort(
+    context: Any, error: BlixardError | ConnectionError, status: grpc.StatusCode | None = None
+) -> bytes:
+    """End the call with an error's status, or with this one; `abort` always raises."""
     if isinstance(error, ConnectionError):
         error = BlixardError(Code.DEADLINE_EXCEEDED, str(error))
-    status, details, trailing = status_of(error)
+    status, details, trailing = status_of(error, status)
     try:
         await context.abort(status, details, trailing)
     except grpc.aio.InternalError as gone:

@@ -75,7 +75,7 @@ class Listener:
             idle = (connection for connection in self._connections if connection.idle)
             if (oldest := next(idle, None)) is not None:
                 oldest.close()
-        return Connection(self._find, self._limits, memory, self._turns, self._connections)
+        return Connection(self._find, self._limits, memory, self._turns, self._connections, host)
 
     def _find(self, details: Details) -> Any:
         for handler in self._handlers:

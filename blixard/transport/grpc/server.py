@@ -5,18 +5,15 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import grpc
 from grpc_health.v1 import health, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from blixard.model.errors import BlixardError
 from blixard.schema.descriptors import PACKAGE
 from blixard.schema.methods import METHODS
-from blixard.security.principal import Principal
 from blixard.security.tls import load_pems
 from blixard.services.call import Dispatcher
 from blixard.transport.calls import Observer, Origin, authenticate, check_reader, unobserved
@@ -24,9 +21,10 @@ from blixard.transport.grpc.errors import status_of
 from blixard.transport.grpc.handlers import Identify, Methods
 from blixard.transport.grpc.health import Health
 from blixard.transport.grpc.listener import Listener
-from blixard.transport.grpc.pools import ServedDescriptors
+from blixard.transport.grpc.reflection import add_reflection
 from blixard.transport.limits import Limits
 from blixard.transport.listening import bind, tcp_listener
+from blixard.transport.proxies import FORWARDED_FOR, Proxies
 from blixard.transport.unix_socket import PublishedSocket
 
 _SERVICES = frozenset(f"{PACKAGE}.{method.service}" for method in METHODS)
@@ -41,7 +39,9 @@ class GrpcServer:
         *,
         observer: Observer = unobserved,
         limits: Limits | None = None,
+        proxies: Proxies | None = None,
     ) -> None:
+        self._proxies = proxies
         self._dispatcher = dispatcher
         self._observer = observer
         self._limits = limits or Limits()
@@ -81,11 +81,7 @@ class GrpcServer:
         self.present(certificate, key)
         sock = await asyncio.to_thread(tcp_listener, host, port)
         chosen: int = sock.getsockname()[1]
-        listener = self._listener(
-            lambda context: Origin(self._token_principal(context.invocation_metadata())),
-            _TokenGate(self._token_principal),
-        )
-        listener.listen(sock, self._context)
+        self._listener(self._origin, _TokenGate(self._dispatcher)).listen(sock, self._context)
         return chosen
 
     def present(self, certificate: bytes, key: bytes) -> None:
@@ -101,36 +97,42 @@ class GrpcServer:
             await asyncio.to_thread(published.release)
         self._listeners, self._healths, self._published = [], [], []
 
-    def _token_principal(self, metadata: Any) -> Principal:
-        return authenticate(self._dispatcher, dict(metadata or ()).get("authorization"))
+    def _origin(self, context: Any) -> Origin:
+        metadata, address = context.invocation_metadata(), context.host
+        principal = authenticate(self._dispatcher, dict(metadata).get("authorization"))
+        if self._proxies:
+            forwarded = (value for name, value in metadata if name == FORWARDED_FOR)
+            address = self._proxies.caller(address, forwarded)
+        return Origin(principal, address=address)
 
     def _listener(self, identify: Identify, *first: grpc.GenericRpcHandler) -> Listener:
         listener = Listener(self._limits)
         self._listeners.append(listener)
-        methods = Methods(self._dispatcher, identify, observer=self._observer, limits=self._limits)
+        methods = Methods(
+            self._dispatcher, identify, observer=self._observer, limits=self._limits, pulse=True
+        )
         listener.add_generic_rpc_handlers((*first, methods))
         status = Health(self._dispatcher, _SERVICES)
         self._healths.append(status)
         health_pb2_grpc.add_HealthServicer_to_server(status, listener)
-        names = (*_SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
-        reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
-            reflection.aio.ReflectionServicer(names, pool=ServedDescriptors()), listener
-        )
+        add_reflection(listener, (*_SERVICES, health.SERVICE_NAME))
         return listener
 
 
 class _TokenGate(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
     """Health and reflection want a token as everything else does; the methods ask themselves."""
 
-    def __init__(self, principal_of: Callable[[Any], Principal]) -> None:
-        self._principal_of = principal_of
+    def __init__(self, dispatcher: Dispatcher) -> None:
+        self._dispatcher = dispatcher
 
     def service(self, details: Any) -> Any:
         """What refuses a call without a token; None leaves it to the next handler."""
         if details.method.startswith(f"/{PACKAGE}."):
             return None
+        authorization = dict(details.invocation_metadata).get("authorization")
+        counted = not details.method.startswith(f"/{health.SERVICE_NAME}/")
         try:
-            check_reader(self._principal_of(details.invocation_metadata))
+            check_reader(authenticate(self._dispatcher, authorization, counted=counted))
         except BlixardError as error:
             return _refusing(error)
         return None

@@ -54,6 +54,7 @@ class ServerCall:
     :param metadata: the headers that came with the call.
     :param limit: the longest message that is taken, in bytes.
     :param memory: what the caller may have us hold.
+    :param host: the address that the connection comes from; empty on a Unix socket.
     """
 
     def __init__(
@@ -65,7 +66,9 @@ class ServerCall:
         metadata: Metadata,
         limit: int,
         memory: Allowance,
+        host: str,
     ) -> None:
+        self.host = host
         self._session = session
         self._flush = flush
         self._stream = stream
@@ -147,6 +150,11 @@ class ServerCall:
     ) -> None:
         """End the call with a status. Always raises."""
         raise _Aborted(status, details, trailing_metadata)
+
+    async def send_initial_metadata(self, metadata: tuple[()]) -> None:
+        """Send the headers, unless they have left."""
+        self._begin()
+        self._flush()
 
     async def write(self, message: bytes) -> None:
         """Send a message; returns when the client has room for the next."""

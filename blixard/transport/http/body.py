@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
 
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.web_protocol import RequestPayloadError
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.transport.limits import Limits
+from blixard.transport.status import TooLongError
 
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
+_TEXTS = ("application/x-www-form-urlencoded", "application/json")
+_AS_IT_IS = (
+    "send the file's bytes alone, as application/octet-stream: with curl, "
+    "-H 'Content-Type: application/octet-stream' -X POST -T FILE"
+)
 
 
 async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
@@ -34,16 +41,40 @@ async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
     return bytes(data)
 
 
-def read_upload(request: web.BaseRequest, limits: Limits) -> AsyncGenerator[bytes, None]:
+def read_upload(
+    request: web.BaseRequest, limits: Limits, *, binary: bool
+) -> AsyncGenerator[bytes, None]:
     """The body of an upload as it arrives; the client is held back while nobody reads.
 
     The first read asks a client that waits (``Expect: 100-continue``) for the body.
 
+    :param binary: it is a disk or an archive, and nothing else shows whether it came whole.
     :raises BlixardError: DEADLINE_EXCEEDED where the client stalls, INVALID_ARGUMENT for a
-        broken encoding, UNAVAILABLE where the connection is lost.
+        broken encoding or a form, UNAVAILABLE where the connection is lost.
     """
+    said = request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
+    if said.startswith("multipart/"):
+        raise invalid("Content-Type", f"the body is a form ({said[:40]}): {_AS_IT_IS}")
     loop = asyncio.get_running_loop()
-    return _parts(request, limits, lambda: loop.time() + limits.read_seconds)
+    parts = _parts(request, limits, lambda: loop.time() + limits.read_seconds)
+    return _unless_text(parts, said) if binary and said in _TEXTS else parts
+
+
+async def _unless_text(
+    parts: AsyncGenerator[bytes, None], said: str
+) -> AsyncGenerator[bytes, None]:
+    """A body that calls itself a form, unless it is one.
+
+    curl calls it so for --data-binary, which sends the file, and for -d, which drops its zero bytes
+    and line ends. There is no disk and no archive without a zero byte.
+    """
+    zero = False
+    async with aclosing(parts):
+        async for part in parts:
+            zero = zero or b"\0" in part
+            yield part
+    if not zero:
+        raise invalid("Content-Type", f"the body is text ({said}), as of curl -d: {_AS_IT_IS}")
 
 
 def is_unread(request: web.BaseRequest) -> bool:
@@ -78,7 +109,4 @@ async def _parts(
 
 
 def _too_long(limits: Limits) -> BlixardError:
-    return BlixardError(
-        Code.RESOURCE_EXHAUSTED,
-        f"the request is too long: at most {limits.max_request_bytes} bytes",
-    )
+    return TooLongError(f"the request is too long: at most {limits.max_request_bytes} bytes")

@@ -228,7 +228,8 @@ class HttpClient:
         return self._connected().post(url, data=upload, headers=headers, expect100=True)
 
     def _headers(self, request_id: str, seconds: float | None) -> dict[str, str]:
-        headers = {}
+        # On this host, to compress costs more time than it saves.
+        headers = {"Accept-Encoding": "identity"} if self._socket_path else {}
         if self._token:
             headers["Authorization"] = f"Bearer {self._token}"
         if request_id:

@@ -21,6 +21,7 @@ V = TypeVar("V", bound=Value)
 PREFIX = "/v1/"
 JSON = "application/json"
 NDJSON = "application/x-ndjson"
+BYTES = "application/octet-stream"
 
 _AT = re.compile(r"^(?P<said>.*) - at `\$(?P<path>[^`]*)`$", re.DOTALL)
 _UNKNOWN = re.compile(r"^Object contains unknown field `(?P<name>.*)`$", re.DOTALL)
@@ -84,6 +85,8 @@ def decode_request(cls: type[V], data: bytes) -> V:
     try:
         request = msgspec.json.decode(data.strip() or b"{}", type=cls)
     except msgspec.ValidationError as error:
+        if data.strip() == b"null":  # what clients in Go send for no request
+            return cls()
         raise _wrong_field(cls, str(error)) from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise json_text.not_json(data, error) from error

@@ -6,7 +6,7 @@ import asyncio
 import math
 import socket
 import struct
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
 import msgspec
@@ -18,6 +18,7 @@ from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.security.principal import Principal
 from blixard.services.call import Call, Dispatcher
 from blixard.transport.calls import (
+    CANCELLED,
     UNKNOWN,
     Observer,
     Outcome,
@@ -29,24 +30,31 @@ from blixard.transport.calls import (
     run_stream,
     run_unary,
 )
-from blixard.transport.http import openapi
+from blixard.transport.http import openapi, tickets
 from blixard.transport.http.body import read_request, read_upload
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
 from blixard.transport.http.replies import LineStream, WrongVerbError, failure, plain, send
 from blixard.transport.http.upgrade import Conversation
 from blixard.transport.limits import Limits
+from blixard.transport.proxies import FORWARDED_FOR, Proxies
+from blixard.transport.pulse import Pulse
 
 WIRE = "http"
 _PEERCRED = struct.Struct("3i")  # struct ucred: pid, uid, gid; unix(7), SO_PEERCRED
+_UNCOUNTED = frozenset({"/health", "/ready", "/metrics"})
+"""Who watches a node must not take it for dead because the same token is busy."""
 
 
 class Handler:
     """What an HTTP server does with one request, whatever it listens on."""
 
-    def __init__(self, dispatcher: Dispatcher, *, observer: Observer, limits: Limits) -> None:
+    def __init__(
+        self, dispatcher: Dispatcher, *, observer: Observer, limits: Limits, proxies: Proxies
+    ) -> None:
         self._dispatcher = dispatcher
         self._observer = observer
         self._limits = limits
+        self._proxies = proxies
         self._pages = {
             "/health": self._health,
             "/ready": self._ready,
@@ -67,30 +75,45 @@ class Handler:
 
     def _key(self, request: web.BaseRequest) -> str:
         key = request.path.removeprefix(PREFIX)
-        return key if key in BY_KEY or key in self._pages else UNKNOWN
+        return key if key in BY_KEY or key in self._pages or key == tickets.PATH else UNKNOWN
 
     async def _serve(self, request: web.BaseRequest, outcome: Outcome) -> web.StreamResponse:
+        if not request.path.startswith(PREFIX):
+            return await send(request, await self._page(request), self._limits)
+        if request.method == "GET" and (ticket := tickets.offered(request)):
+            return await self._by_ticket(request, ticket, outcome)
         principal = self._identify(request)
-        if page := self._pages.get(request.path):
-            if request.method not in ("GET", "HEAD"):
-                raise WrongVerbError(request.path, "GET")
-            check_reader(principal)
-            return await send(request, await page(principal), self._limits)
         method = self._route(request)
         if method.kind is Kind.BIDIRECTIONAL:
             return await self._bidirectional(request, method, principal, outcome)
         if method.kind is Kind.UPLOAD:
-            data = request.query.get("request", "").encode()
-            async with aclosing(read_upload(request, self._limits)) as body:
-                call = self._call(request, method, principal, data, body)
+            asked = _in_address(request, method)
+            body = read_upload(request, self._limits, binary=_unchecked_disk(method, asked))
+            async with aclosing(body):
+                call = self._call(request, method, principal, asked, body)
                 return await self._unary(request, call)
-        data = await read_request(request, self._limits)
-        call = self._call(request, method, principal, data, None)
+        asked = decode_request(method.request, await read_request(request, self._limits))
         if method.kind is Kind.SERVER_STREAM:
-            return await self._stream(request, call, outcome)
-        return await self._unary(request, call)
+            return await self._stream(request, method, principal, asked, outcome)
+        return await self._unary(request, self._call(request, method, principal, asked))
 
-    def _identify(self, request: web.BaseRequest) -> Principal:
+    async def _page(self, request: web.BaseRequest) -> web.Response:
+        """The reply of what is no method."""
+        principal = self._identify(request, counted=request.path not in _UNCOUNTED)
+        if request.path == tickets.PATH:
+            return await self._ticket(request, principal)
+        if (page := self._pages.get(request.path)) is None:
+            raise BlixardError(
+                Code.NOT_FOUND,
+                f"there is nothing at {request.path[:200]}: calls go to "
+                f"{PREFIX}<Service>/<Method>, pages are {', '.join(self._pages)}",
+            )
+        if request.method not in ("GET", "HEAD"):
+            raise WrongVerbError(request.path, "GET")
+        check_reader(principal)
+        return await page(principal)
+
+    def _identify(self, request: web.BaseRequest, *, counted: bool = True) -> Principal:
         connection = request.get_extra_info("socket")
         if connection is not None and connection.family == socket.AF_UNIX:
             credentials = connection.getsockopt(
@@ -108,16 +131,10 @@ class Handler:
                 raise BlixardError(
                     Code.PERMISSION_DENIED, "web pages do not call by a certificate: send a token"
                 )
-            return self._dispatcher.certified(certificate)
-        return authenticate(self._dispatcher, authorization)
+            return self._dispatcher.certified(certificate, counted=counted)
+        return authenticate(self._dispatcher, authorization, counted=counted)
 
     def _route(self, request: web.BaseRequest) -> Method:
-        if not request.path.startswith(PREFIX):
-            raise BlixardError(
-                Code.NOT_FOUND,
-                f"there is nothing at {request.path[:200]}: calls go to "
-                f"{PREFIX}<Service>/<Method>, pages are {', '.join(self._pages)}",
-            )
         method = find_method(request.path.removeprefix(PREFIX))
         verb = "GET" if method.kind is Kind.BIDIRECTIONAL else "POST"  # RFC 6455 wants GET
         if request.method != verb:
@@ -131,13 +148,17 @@ class Handler:
         request: web.BaseRequest,
         method: Method,
         principal: Principal,
-        data: bytes,
-        body: AsyncGenerator[bytes, None] | None,
+        asked: Value,
+        body: AsyncGenerator[bytes, None] | None = None,
         inputs: AsyncGenerator[Value, None] | None = None,
+        accepted: Callable[[], None] | None = None,
     ) -> Call:
+        address = request.remote or ""
+        if address and self._proxies:
+            address = self._proxies.caller(address, request.headers.getall(FORWARDED_FOR, ()))
         return Call(
             method=method,
-            request=decode_request(method.request, data),
+            request=asked,
             principal=principal,
             wire=WIRE,
             request_id=request.headers.get("Blixard-Request-Id", ""),
@@ -145,6 +166,8 @@ class Handler:
             deadline=deadline_after(_timeout(request.headers.get("Blixard-Timeout"))),
             body=body,
             inputs=inputs,
+            address=address,
+            accepted=accepted,
         )
 
     async def _unary(self, request: web.BaseRequest, call: Call) -> web.StreamResponse:
@@ -152,12 +175,22 @@ class Handler:
         return await send(request, plain(msgspec.json.encode(reply)), self._limits)
 
     async def _stream(
-        self, request: web.BaseRequest, call: Call, outcome: Outcome
+        self,
+        request: web.BaseRequest,
+        method: Method,
+        principal: Principal,
+        asked: Value,
+        outcome: Outcome,
     ) -> web.StreamResponse:
         lines = LineStream(request, self._limits)
+        pulse = Pulse(
+            method, self._limits, lines.begin, lambda item: lines.write(msgspec.json.encode(item))
+        )
+        call = self._call(request, method, principal, asked, accepted=pulse.accepted)
         try:
-            async with aclosing(run_stream(self._dispatcher, call)) as items:
-                await self._write_all(items, lines)
+            async with aclosing(pulse), aclosing(run_stream(self._dispatcher, call)) as items:
+                async for item in items:
+                    await pulse.send(item)
         except BlixardError as error:
             if not lines.started:
                 raise
@@ -165,14 +198,26 @@ class Handler:
             await lines.write(encode_error(error))
         return await lines.finish()
 
+    async def _by_ticket(
+        self, request: web.BaseRequest, ticket: str, outcome: Outcome
+    ) -> web.StreamResponse:
+        """A browser's call. Until its ticket is found good, it is told nothing of methods."""
+        key = request.path.removeprefix(PREFIX)
+        if key not in tickets.OPENED:
+            raise BlixardError(Code.UNAUTHENTICATED, f"a ticket opens {', '.join(tickets.OPENED)}")
+        method = BY_KEY[key]
+        name = getattr(_in_address(request, method), "name", "")
+        principal = self._dispatcher.redeem(ticket, key, name)
+        return await self._bidirectional(request, method, principal, outcome)
+
     async def _bidirectional(
         self, request: web.BaseRequest, method: Method, principal: Principal, outcome: Outcome
     ) -> web.StreamResponse:
         conversation = Conversation(request, self._limits)
         conversation.check()
-        data = request.query.get("request", "").encode()
+        asked = _in_address(request, method)
         async with aclosing(conversation.inputs(method)) as inputs:
-            call = self._call(request, method, principal, data, None, inputs)
+            call = self._call(request, method, principal, asked, inputs=inputs)
             async with conversation.open():
                 try:
                     async with aclosing(run_stream(self._dispatcher, call)) as items:
@@ -181,11 +226,18 @@ class Handler:
                 except BlixardError as error:
                     outcome.code = error.code.value
                     await conversation.fail(error)
-                return conversation.reply
+        if conversation.hung_up:
+            outcome.code = CANCELLED
+        return conversation.reply
 
-    async def _write_all(self, items: AsyncGenerator[Value, None], lines: LineStream) -> None:
-        async for item in items:
-            await lines.write(msgspec.json.encode(item))
+    async def _ticket(self, request: web.BaseRequest, principal: Principal) -> web.Response:
+        if request.method != "POST":
+            raise WrongVerbError(request.path, "POST")
+        check_reader(principal)
+        data = await read_request(request, self._limits)
+        reply = plain(tickets.issue(self._dispatcher, principal, data))
+        reply.headers["Cache-Control"] = "no-store"
+        return reply
 
     async def _health(self, principal: Principal) -> web.Response:
         return plain(b'{"status":"alive"}')
@@ -196,10 +248,21 @@ class Handler:
         return plain(b'{"status":"ready"}')
 
     async def _metrics(self, principal: Principal) -> web.Response:
-        return plain(self._dispatcher.metrics_text(principal), openapi.METRICS_TYPE)
+        return plain(await self._dispatcher.metrics_text(principal), openapi.METRICS_TYPE)
 
     async def _openapi(self, principal: Principal) -> web.Response:
         return plain(await asyncio.to_thread(openapi.encoded))
+
+
+def _in_address(request: web.BaseRequest, method: Method) -> Value:
+    """The request of a call whose body is something else."""
+    return decode_request(method.request, request.query.get("request", "").encode())
+
+
+def _unchecked_disk(method: Method, asked: Value) -> bool:
+    """Whether an upload is no file for a guest, and says neither its hash nor its length."""
+    said = getattr(asked, "sha256", "") or getattr(asked, "size_bytes", 0)
+    return method.permission != "vm.exec" and not said
 
 
 def _timeout(text: str | None) -> float | None:

@@ -6,15 +6,20 @@
 from __future__ import annotations
 
 import json
+import re
 from functools import cache
 
-from blixard.model.errors import Code
+from blixard.model.audit import CALLER_MAX
+from blixard.model.validate import VM_NAME
 from blixard.schema.comments import method_comments
 from blixard.schema.json_schema import Json, components, reference
 from blixard.schema.methods import METHODS, Kind, Method
-from blixard.transport.http.codec import JSON, NDJSON, PREFIX
-from blixard.transport.http.openapi_rules import RULES
-from blixard.transport.status import HTTP_STATUS
+from blixard.schema.plain_keywords import with_keywords
+from blixard.transport.http import openapi_errors, tickets
+from blixard.transport.http.codec import BYTES, JSON, NDJSON, PREFIX
+from blixard.transport.http.openapi_errors import WRONG_VERB, errors, refusal
+from blixard.transport.http.openapi_rules import ALWAYS, RULES
+from blixard.transport.status import TOO_LONG, TOO_OFTEN
 
 PATH = "/openapi.json"
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -24,20 +29,6 @@ Every method of `blixard.v1` is a POST of one JSON object. This document describ
 listener, which wants a token. The Unix sockets of a node serve the same paths to whoever may open
 them, without a token.
 """
-_MEANING = {
-    Code.INVALID_ARGUMENT: "change the request; `field` names what is wrong",
-    Code.UNAUTHENTICATED: "bring a valid token",
-    Code.PERMISSION_DENIED: "the token's role may not do that",
-    Code.NOT_FOUND: "name something that exists",
-    Code.ALREADY_EXISTS: "choose another name",
-    Code.FAILED_PRECONDITION: "change the system's state first",
-    Code.CONFLICT: "read again and retry",
-    Code.RESOURCE_EXHAUSTED: "free something, or ask for less",
-    Code.UNAVAILABLE: "retry later; `Retry-After` says when",
-    Code.DEADLINE_EXCEEDED: "outcome unknown, or not reached in time",
-    Code.UNSUPPORTED: "this version cannot do that",
-    Code.INTERNAL: "a defect: report it",
-}
 _REQUEST_ID: Json = {
     "name": "Blixard-Request-Id",
     "in": "header",
@@ -54,6 +45,15 @@ _TIMEOUT: Json = {
     "description": "Seconds after which the caller no longer waits (decimal).",
     "schema": {"type": "number", "minimum": 0},
 }
+_CALLER: Json = {
+    "name": "Blixard-Caller",
+    "in": "header",
+    "description": "What the caller calls itself in the audit log: printable ASCII.",
+    "schema": {"type": "string", "maxLength": CALLER_MAX},
+}
+_BINARY: Json = {"type": "string", "format": "binary"}
+_WORDS = re.compile(r"[A-Z][a-z0-9]*")
+_ACRONYMS = {"Vm": "VM", "Vms": "VMs"}
 
 
 @cache
@@ -64,7 +64,7 @@ def encoded() -> bytes:
 
 def document() -> Json:
     """The whole document. Its version is the API's, which outlives those of the daemon."""
-    schemas = components((m.request for m in METHODS), (m.reply for m in METHODS), RULES)
+    schemas = components((m.request for m in METHODS), (m.reply for m in METHODS), RULES, ALWAYS)
     methods = {PREFIX + m.key: {_verb(m): _operation(m, schemas)} for m in METHODS}
     return {
         "openapi": "3.1.0",
@@ -84,9 +84,9 @@ def document() -> Json:
         "tags": [{"name": name} for name in dict.fromkeys(m.service for m in METHODS)],
         "paths": {**methods, **_pages()},
         "components": {
-            "schemas": {**schemas, **_error_schemas()},
-            "parameters": {"RequestId": _REQUEST_ID, "Timeout": _TIMEOUT},
-            "responses": {f"Error{status}": _error(status) for status in _statuses()},
+            "schemas": {**schemas, **openapi_errors.SCHEMAS, **_page_schemas()},
+            "parameters": {"RequestId": _REQUEST_ID, "Timeout": _TIMEOUT, "Caller": _CALLER},
+            "responses": openapi_errors.responses(),
             "securitySchemes": {
                 "token": {
                     "type": "http",
@@ -98,34 +98,54 @@ def document() -> Json:
     }
 
 
+def summary(method: Method) -> str:
+    """A method's name as words: ``Create VM``."""
+    first, *others = _WORDS.findall(method.name)
+    return " ".join([first, *(_ACRONYMS.get(word, word.lower()) for word in others)])
+
+
 def _operation(method: Method, schemas: Json) -> Json:
-    text = method_comments().get(method.key, "")
-    parameters = [{"$ref": "#/components/parameters/Timeout"}]
-    if method.effect == "replicated":
-        parameters.insert(0, {"$ref": "#/components/parameters/RequestId"})
-    request = reference(method.request.__name__)
-    operation: Json = {"operationId": method.name, "tags": [method.service]}
-    if text:
+    names = ["RequestId"] * (method.effect == "replicated") + ["Timeout", "Caller"]
+    parameters: list[Json] = [{"$ref": f"#/components/parameters/{name}"} for name in names]
+    operation: Json = {
+        "operationId": method.name,
+        "summary": summary(method),
+        "tags": [method.service],
+    }
+    if text := method_comments().get(method.key):
         operation["description"] = text
     operation["x-blixard-permission"] = method.permission
     operation["x-blixard-effect"] = method.effect.value
     if method.kind in {Kind.UPLOAD, Kind.BIDIRECTIONAL}:
-        content: Json = {JSON: {"schema": request}}
-        parameters.append(
-            {"name": "request", "in": "query", "required": True, "content": content}  # type: ignore[dict-item]
-        )
+        parameters.append(_in_address(method))
     if method.kind is Kind.BIDIRECTIONAL:
         return {**operation, "parameters": parameters, "responses": _upgrade(method)}
     if method.kind is Kind.UPLOAD:
-        body: Json = {"required": True, "content": {"application/octet-stream": {}}}
+        body: Json = {"required": True, "content": {BYTES: {"schema": _BINARY}}}
     else:
         needed = "required" in schemas[method.request.__name__]
-        body = {"required": needed, "content": {JSON: {"schema": request}}}
+        body = {"required": needed, "content": _json(reference(method.request.__name__))}
     return {
         **operation,
         "parameters": parameters,
         "requestBody": body,
-        "responses": {"200": _success(method), **_errors()},
+        "responses": {"200": _success(method), **errors()},
+    }
+
+
+def _json(schema: Json) -> Json:
+    return {JSON: {"schema": schema}}
+
+
+def _in_address(method: Method) -> Json:
+    """A text, not `content`: generators leave that out, or write the object in a way of theirs."""
+    name = method.request.__name__
+    return {
+        "name": "request",
+        "in": "query",
+        "required": True,
+        "description": f"{name}, as JSON text.",
+        "schema": {"type": "string", "contentMediaType": JSON, "contentSchema": reference(name)},
     }
 
 
@@ -139,111 +159,65 @@ def _upgrade(method: Method) -> Json:
         f"A WebSocket: each message is a JSON object, {method.request.__name__} from the caller "
         f"(`request` is the first), {method.reply.__name__} from the daemon."
     )
-    errors = _errors()
-    refusal = {
-        "description": "Not a WebSocket handshake.",
-        "content": {JSON: {"schema": reference("ErrorReply")}},
-    }
-    return {"101": {"description": text}, "426": refusal, **errors}
+    return {"101": {"description": text}, "426": refusal("Not a WebSocket handshake."), **errors()}
 
 
 def _success(method: Method) -> Json:
-    reply = reference(method.reply.__name__)
+    name = method.reply.__name__
     if method.kind is not Kind.SERVER_STREAM:
-        return {"description": "Done.", "content": {JSON: {"schema": reply}}}
-    line = {
-        "description": "One line of the stream.",
-        "anyOf": [reply, reference("ErrorReply")],
-    }
+        return {"description": "Done.", "content": _json(reference(name))}
+    # The schema is that of the whole body; OpenAPI has a word for a line's from 3.2 on.
+    line = {"anyOf": [reference(name), reference("ErrorReply")]}
     return {
-        "description": "A stream of JSON objects, one a line; the schema is a line's. An error "
-        "after the first line is the last line.",
-        "content": {NDJSON: {"schema": line}},
+        "description": f"A stream of JSON objects, one {name} a line. A stream that fails after it "
+        f"has begun ends with an ErrorReply. `Accept: {BYTES}` changes its type alone.",
+        "content": {
+            NDJSON: {"schema": _BINARY, "x-blixard-line": line},
+            BYTES: {"schema": _BINARY},
+        },
     }
 
 
 def _pages() -> Json:
-    def page(name: str, text: str, content: Json, *codes: Code) -> Json:
-        statuses = {str(HTTP_STATUS[code]) for code in (Code.UNAUTHENTICATED, *codes)}
-        errors = {status: reply for status, reply in _errors().items() if status in statuses}
-        replies = {"200": {"description": "Done.", "content": content}, **errors}
-        return {"get": {"operationId": name, "description": text, "responses": replies}}
+    def page(name: str, text: str, content: Json, *statuses: int) -> Json:
+        done = {"description": "Done.", "content": content}
+        replies = {"200": done, **errors(*sorted({401, 403, WRONG_VERB, 503, *statuses}))}
+        return {"operationId": name, "summary": text, "responses": replies}
 
-    def status(word: str) -> Json:
-        properties = {"status": {"const": word}}
-        return {
-            JSON: {"schema": {"type": "object", "required": ["status"], "properties": properties}}
-        }
-
+    status = _json(reference("PageStatus"))
+    text = {METRICS_TYPE: {"schema": {"type": "string"}}}
+    ticket = {
+        **page(
+            "ticket",
+            "Get a ticket with which a browser opens a console",
+            _json(reference("TicketReply")),
+            *(400, 412, TOO_LONG, TOO_OFTEN),
+        ),
+        "requestBody": {"required": True, "content": _json(reference("TicketRequest"))},
+    }
     return {
-        "/health": page("health", "Whether the daemon is alive.", status("alive")),
-        "/ready": page(
-            "ready", "Whether it serves; else why not.", status("ready"), Code.UNAVAILABLE
-        ),
-        "/metrics": page(
-            "metrics",
-            "Metrics for Prometheus.",
-            {METRICS_TYPE: {"schema": {"type": "string"}}},
-            Code.PERMISSION_DENIED,
-        ),
-        PATH: page("openapi", "This document.", {JSON: {"schema": {"type": "object"}}}),
+        "/health": {"get": page("health", "Whether the daemon is alive", status)},
+        "/ready": {"get": page("ready", "Whether it serves; else why not", status)},
+        "/metrics": {"get": page("metrics", "Metrics for Prometheus", text)},
+        PATH: {"get": page("openapi", "This document", _json({"type": "object"}), TOO_OFTEN)},
+        tickets.PATH: {"post": ticket},
     }
 
 
-def _statuses() -> list[int]:
-    return sorted(set(HTTP_STATUS.values()))
+def _page_schemas() -> Json:
+    def whole(**properties: Json) -> Json:
+        return {"type": "object", "required": list(properties), "properties": properties}
 
-
-def _errors() -> Json:
-    return {str(s): {"$ref": f"#/components/responses/Error{s}"} for s in _statuses()}
-
-
-def _error(status: int) -> Json:
-    codes = [code for code in Code if HTTP_STATUS[code] == status]
-    text = "; ".join(f"`{code.value}`: {_MEANING[code]}" for code in codes)
-    schema = {
-        "allOf": [
-            reference("ErrorReply"),
-            {
-                "type": "object",
-                "properties": {
-                    "error": {
-                        "type": "object",
-                        "properties": {"code": {"enum": [code.value for code in codes]}},
-                    }
-                },
-            },
-        ]
-    }
-    return {"description": text, "content": {JSON: {"schema": schema}}}
-
-
-def _error_schemas() -> Json:
+    text = {"type": "string"}
+    asked = whole(
+        method=with_keywords(text, {"enum": list(tickets.OPENED)}),
+        name=with_keywords(text, VM_NAME.keywords),
+    )
     return {
-        "ErrorBody": {
-            "type": "object",
-            "required": ["code", "message", "field", "retry_after"],
-            "properties": {
-                "code": reference("Code"),
-                "message": {"type": "string", "description": "One sentence for a person."},
-                "field": {
-                    "type": "string",
-                    "description": "Dotted path of the request field concerned, or empty.",
-                },
-                "retry_after": {
-                    "type": ["number", "null"],
-                    "description": "Seconds after which a retry makes sense.",
-                },
-            },
-        },
-        "ErrorReply": {
-            "type": "object",
-            "required": ["error"],
-            "properties": {"error": reference("ErrorBody")},
-        },
-        "Code": {
-            "type": "string",
-            "description": "What went wrong, named by what the caller can do next.",
-            "enum": [code.value for code in Code],
-        },
+        "PageStatus": whole(status={**text, "enum": ["alive", "ready"]}),
+        "TicketRequest": {**asked, "additionalProperties": False},
+        "TicketReply": whole(
+            ticket={**text, "description": f"The subprotocol after `{tickets.SUBPROTOCOL}`."},
+            seconds={"type": "integer", "description": "For how long it is good."},
+        ),
     }

@@ -46,3 +46,17 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
 }
 RULES = {(name, field): rule for name, rules in _TABLES.items() for field, rule in rules.items()}
 """By the names of the class and the field. Fields that any value of their type suits have none."""
+
+ALWAYS = frozenset(
+    {
+        ("EnrolmentReply", "enrolment"),
+        ("ImageReply", "image"),
+        ("ImageRulesReply", "rules"),
+        ("ListAuditEventsReply", "event"),
+        ("OperationReply", "operation"),
+        ("TenantQuotaReply", "quota"),
+        ("TokenReply", "token"),
+        ("VmReply", "vm"),
+    }
+)
+"""Fields of replies that always come. Their types allow None because protobuf's messages do."""

@@ -10,9 +10,10 @@ from aiohttp import web
 
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.http.body import is_unread
-from blixard.transport.http.codec import JSON, NDJSON, encode_error
+from blixard.transport.http.codec import BYTES, JSON, NDJSON, encode_error
+from blixard.transport.http.compression import FROM_BYTES, compress
 from blixard.transport.limits import Limits
-from blixard.transport.status import HTTP_STATUS
+from blixard.transport.status import http_status
 
 SERVER = {"Server": "blixard"}
 
@@ -40,7 +41,7 @@ def plain(body: bytes, content_type: str = JSON, status: int = 200) -> web.Respo
 
 def failure(error: BlixardError) -> web.Response:
     """The reply of a call that failed before anything was sent."""
-    reply = plain(encode_error(error), status=HTTP_STATUS[error.code])
+    reply = plain(encode_error(error), status=http_status(error))
     if isinstance(error, WrongVerbError):
         reply.set_status(405)
         reply.headers["Allow"] = error.allow
@@ -60,6 +61,8 @@ async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) ->
     if is_unread(request):
         # What the client still sends cannot be told from a next request.
         reply.force_close()
+    if isinstance(body := reply.body, bytes) and len(body) >= FROM_BYTES:
+        await compress(request, reply, body)
     async with patience(request, limits):
         await reply.prepare(request)
         await reply.write_eof()
@@ -79,6 +82,11 @@ class LineStream:
         """Whether the status has left, so that an error must travel as a line."""
         return self._reply is not None
 
+    async def begin(self) -> None:
+        """Send the status and the headers, unless they have left. Errors: as `write`."""
+        async with patience(self._request, self._limits):
+            await self._start()
+
     async def write(self, line: bytes) -> None:
         """Send one line. :raises ConnectionError: where the client is gone or stopped reading."""
         async with patience(self._request, self._limits):
@@ -94,7 +102,13 @@ class LineStream:
 
     async def _start(self) -> web.StreamResponse:
         if self._reply is None:
-            headers = {**SERVER, "Content-Type": NDJSON, "Cache-Control": "no-store"}
+            headers = {
+                **SERVER,
+                # For generated clients, which know no lines but hand bytes on.
+                "Content-Type": BYTES if self._request.headers.get("Accept") == BYTES else NDJSON,
+                "Cache-Control": "no-store",
+                "X-Accel-Buffering": "no",  # or nginx keeps lines until its buffer is full
+            }
             self._reply = web.StreamResponse(headers=headers)
             if is_unread(self._request):
                 self._reply.force_close()

@@ -20,6 +20,8 @@ from blixard.transport.http.handler import Handler
 from blixard.transport.http.replies import failure
 from blixard.transport.limits import MIB, Limits
 from blixard.transport.listening import bind, tcp_listener
+from blixard.transport.proxies import Proxies
+from blixard.transport.status import TooLongError
 from blixard.transport.unix_socket import PublishedSocket
 
 _MAX_HEADER_BYTES = 16 * 1024
@@ -37,9 +39,12 @@ class HttpServer:
         *,
         observer: Observer = unobserved,
         limits: Limits | None = None,
+        proxies: Proxies | None = None,
     ) -> None:
         self._limits = limits or Limits()
-        self._handler = Handler(dispatcher, observer=observer, limits=self._limits)
+        self._handler = Handler(
+            dispatcher, observer=observer, limits=self._limits, proxies=proxies or Proxies()
+        )
         self._protocols: _Connections | None = None
         self._acceptor = Acceptor(lambda _: self._connections()(), self._limits.handshake_seconds)
         self._published: list[PublishedSocket] = []
@@ -141,10 +146,9 @@ def _error_of(
             Code.INTERNAL, "the request failed inside the daemon: its log says more"
         )
     if isinstance(exc, LineTooLong):
-        return BlixardError(
-            Code.RESOURCE_EXHAUSTED,
+        return TooLongError(
             f"the request's head is too long: at most {max_line} bytes for the request line "
-            f"and {max_field} for a header",
+            f"and {max_field} for a header"
         )
     # The parser's own words repeat what was sent, and that may be a token.
     kind = type(exc).__name__ if exc else "bad request"

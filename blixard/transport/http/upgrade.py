@@ -19,6 +19,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Method
 from blixard.transport.http.codec import decode_request, encode_error
 from blixard.transport.http.replies import SERVER, UpgradeRequiredError, patience
+from blixard.transport.http.tickets import SUBPROTOCOL
 from blixard.transport.limits import Limits
 
 _PROBES = 3
@@ -27,12 +28,18 @@ _REFUSED_AT_ONCE = 4
 
 
 class Conversation:
-    """The daemon's side of one call; whoever answers the request closes `reply` at the end."""
+    """The daemon's side of one call; whoever answers the request closes `reply` at the end.
+
+    `hung_up`: the client has closed after its last item, and the call was cut for that.
+    """
 
     def __init__(self, request: web.BaseRequest, limits: Limits) -> None:
         self._request = request
         self._limits = limits
+        self._all_sent = asyncio.Event()
+        self.hung_up = False
         self.reply = web.WebSocketResponse(
+            protocols=(SUBPROTOCOL,),
             timeout=limits.linger_seconds,
             autoclose=False,
             compress=False,
@@ -56,12 +63,19 @@ class Conversation:
         async with patience(self._request, self._limits):
             await self.reply.prepare(self._request)
         _probe(self._request, int(self._limits.keepalive_seconds))
-        pings = asyncio.get_running_loop().create_task(self._ping())
+        beside = []
         try:
-            yield
+            async with asyncio.timeout(None) as call:
+                loop = asyncio.get_running_loop()
+                beside = [loop.create_task(self._ping()), loop.create_task(self._read_on(call))]
+                yield
+        except TimeoutError:
+            if not self.hung_up:
+                raise
         finally:
-            pings.cancel()
-            await asyncio.gather(pings, return_exceptions=True)
+            for task in beside:
+                task.cancel()
+            await asyncio.gather(*beside, return_exceptions=True)
 
     async def inputs(self, method: Method) -> AsyncGenerator[Value, None]:
         """What the client sends, until it says that there is no more.
@@ -78,6 +92,7 @@ class Conversation:
             if message.type is not WSMsgType.TEXT:
                 raise BlixardError(Code.INVALID_ARGUMENT, "items are text messages of JSON")
             if not message.data:
+                self._all_sent.set()
                 return
             if len(message.data) > self._limits.max_request_bytes:
                 raise self._too_long()
@@ -102,10 +117,18 @@ class Conversation:
         limit = self._limits.max_request_bytes
         return BlixardError(Code.RESOURCE_EXHAUSTED, f"the item is too long: at most {limit} bytes")
 
+    async def _read_on(self, call: asyncio.Timeout) -> None:
+        """After the last item: pings are answered only while somebody reads, and a close too."""
+        await self._all_sent.wait()
+        while (await self.reply.receive()).type in {WSMsgType.TEXT, WSMsgType.BINARY}:
+            continue
+        self.hung_up = True
+        call.reschedule(0)
+
     async def _ping(self) -> None:
         with suppress(ConnectionError):  # the handler is cancelled then
             while True:
-                await asyncio.sleep(self._limits.keepalive_seconds)
+                await asyncio.sleep(min(self._limits.keepalive_seconds, self._limits.quiet_seconds))
                 await self.reply.ping()
 
 

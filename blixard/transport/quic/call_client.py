@@ -32,7 +32,7 @@ class QuicClient:
     :param token: an API token; without one the certificate says who calls.
     :param caller: the name that the caller gives itself.
     :param incarnation: the cluster's, where a member calls.
-    :param principal: on whose behalf a member calls, as Head has it.
+    :param principal: on whose behalf a member calls, as Head has it, and `address` too.
     """
 
     def __init__(
@@ -43,9 +43,10 @@ class QuicClient:
         caller: str = "",
         incarnation: int = 0,
         principal: bytes = b"",
+        address: str = "",
     ) -> None:
         self._connections = connections
-        self._more = (caller, f"Bearer {token}" if token else "", incarnation, principal)
+        self._more = (caller, f"Bearer {token}" if token else "", incarnation, principal, address)
 
     async def unary(
         self,

@@ -137,6 +137,7 @@ class CallServer:
             request=request,
             principal=origin.principal,
             asked=origin.asked,
+            address=origin.address,
             wire=self._wire,
             request_id=head.request_id,
             caller=head.caller,

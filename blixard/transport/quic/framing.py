@@ -46,6 +46,7 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
     `caller`: the name that the caller gives itself. `authorization`: ``Bearer blx_...``, or empty
     where the certificate says who calls. `incarnation`: the cluster's, as a member knows it; 0 from
     who is none. `principal`: on whose behalf a member calls, in MessagePack; empty for itself.
+    `address`: that caller's.
     """
 
     method: str
@@ -55,6 +56,7 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
     authorization: str = ""
     incarnation: int = 0
     principal: bytes = b""
+    address: str = ""
 
 
 class _Error(msgspec.Struct, frozen=True, array_like=True):

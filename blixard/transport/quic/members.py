@@ -51,6 +51,7 @@ class QuicMembers:
             caller=call.caller,
             incarnation=self._incarnation,
             principal=call.principal.told(),
+            address=call.address,
         )
 
     def open(

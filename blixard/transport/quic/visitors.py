@@ -27,12 +27,13 @@ class Visitors:
 
     def admit(self, connection: Connection) -> Identify:
         """As call_server.Admit. A node that was removed is turned away whatever it brings."""
-        address = f"{connection.address.host}:{connection.address.port}"
+        host = connection.address.host
+        address = f"{host}:{connection.address.port}"
         try:
             member = identity_of(connection.certificate)
         except BlixardError:
             shown = connection.certificate.public_bytes(Encoding.DER)
-            return lambda head: Origin(self._caller(shown, head))
+            return lambda head: Origin(self._caller(shown, head), address=host)
         self._admission.check_member(member, address)
         self._members.setdefault(member.number, WeakSet()).add(connection)
         return lambda head: self._identify(member, head, address)
@@ -52,4 +53,4 @@ class Visitors:
             self._admission.check_member(member, address)
             return Origin(authenticate(self._dispatcher, head.authorization))
         self._admission.check(member, str(head.incarnation), address)
-        return origin_of(member, head.principal)
+        return origin_of(member, head.principal, head.address)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, fields
 from pathlib import Path
@@ -112,7 +113,7 @@ class Process:
             self.core,
             metrics=None,
             readiness=lambda: "" if self.ready else "starting",
-            before_metrics=lambda: None,
+            before_metrics=lambda: asyncio.sleep(0),
             user_name=str,
         )
 

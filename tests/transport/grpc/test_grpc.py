@@ -13,6 +13,8 @@ from typing import Any
 import grpc
 import pytest
 from google.protobuf import descriptor_pb2
+from google.rpc import error_details_pb2 as details
+from google.rpc import status_pb2
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
@@ -194,6 +196,56 @@ async def test_reflection_shows_every_method_with_its_types(rig: Rig) -> None:
             assert kind.__name__ in {m.name for file in files for m in file.message_type}
     missing = await reflect(rig.channel, file_containing_symbol="blixard.v1.Nope")
     assert missing.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
+
+
+async def test_reflection_v1_finds_a_method_by_its_name(rig: Rig) -> None:
+    ask = rig.channel.stream_stream(
+        "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+        reflection_pb2.ServerReflectionRequest.SerializeToString,
+        reflection_pb2.ServerReflectionResponse.FromString,
+    )
+    symbols = ("blixard.v1.VmService.ListVms", "google.rpc.BadRequest", "blixard.v1.VmService.No")
+    questions = [reflection_pb2.ServerReflectionRequest(file_containing_symbol=s) for s in symbols]
+    method_, details, missing = [answer async for answer in ask(iter(questions))]
+    for answer, name in ((method_, "blixard/v1/vm"), (details, "google/rpc/error_details")):
+        data = answer.file_descriptor_response.file_descriptor_proto[0]
+        assert descriptor_pb2.FileDescriptorProto.FromString(data).name == f"{name}.proto"
+    assert missing.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
+
+
+async def failed(rig: Rig, path: str) -> tuple[Any, Any]:
+    """The error of a call, and the google.rpc.Status that came with it."""
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await rig.channel.unary_unary(path)(b"")
+    error = caught.value
+    status = status_pb2.Status.FromString(error.trailing_metadata()["grpc-status-details-bin"])
+    # Libraries refuse details that contradict the call's own status.
+    assert (status.code, status.message) == (error.code().value[0], error.details())
+    return error, status
+
+
+@pytest.mark.parametrize("path", ["/blixard.v1.VmService/Nope", "/blixard.v1.Nope/ListVms"])
+async def test_an_unknown_method_is_unimplemented(rig: Rig, path: str) -> None:
+    error, _ = await failed(rig, path)
+    assert error.code() is grpc.StatusCode.UNIMPLEMENTED
+    assert error.trailing_metadata()["blixard-code"] == "not_found"
+
+
+@pytest.mark.parametrize("message", ["größer als 3", "x" * 1400], ids=["short", "longest"])
+async def test_errors_have_the_details_of_google_rpc(rig: Rig, message: str) -> None:
+    async def refuse(call: Call) -> Value:
+        raise BlixardError(Code.RESOURCE_EXHAUSTED, message, field="f" * 500, retry_after=1.5)
+
+    rig.dispatcher.on_unary(method("VmService", "ListVms"), refuse)
+    error, status = await failed(rig, LIST)
+    info, bad, retry = details.ErrorInfo(), details.BadRequest(), details.RetryInfo()
+    for packed, kind in zip(status.details, (info, bad, retry), strict=True):
+        assert packed.Unpack(kind)
+    assert (info.reason, info.domain) == ("RESOURCE_EXHAUSTED", "blixard")
+    assert [(one.field, one.description) for one in bad.field_violations] == [("f" * 500, message)]
+    assert retry.retry_delay.ToMilliseconds() == 1500
+    sizes = [len(value) * 4 / 3 + 64 for _, value in error.trailing_metadata()]
+    assert sum(sizes) + len(message) < 8192
 
 
 async def test_health_and_reflection_want_a_token_over_tls() -> None:

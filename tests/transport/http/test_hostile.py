@@ -113,7 +113,7 @@ async def test_request_too_long(how: str, serve: Serve, dispatcher: ScriptedDisp
         raw.request("POST", CREATE, None, how)
         raw.send(b"7d0\r\n" * ("chunked" in how) + b" " * 2000)
         got = await raw.answer()
-    assert (got.status, got.error["code"]) == (507, "resource_exhausted")
+    assert (got.status, got.error["code"]) == (413, "resource_exhausted")
     assert "at most 1024 bytes" in got.error["message"]
     assert dispatcher.calls == []
 
@@ -130,7 +130,7 @@ async def test_oversize_head(head: str, serve: Serve) -> None:
     async with serve(QUICK) as raw:
         raw.send(head.encode())
         got = await raw.answer()
-        assert (got.status, got.error["code"]) == (507, "resource_exhausted")
+        assert (got.status, got.error["code"]) == (413, "resource_exhausted")
         assert "8192 bytes for the request line" in got.error["message"]
         assert b"blx_secret" not in got.body
         assert await raw.closed() == b""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -14,16 +15,18 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import VmState
 from blixard.model.vm_fields import BY_NAME
 from blixard.schema.comments import method_comments, parse
+from blixard.schema.json_schema import reference
 from blixard.schema.methods import METHODS, Kind
 from blixard.transport.http import openapi
 from blixard.transport.http.codec import encode_error
-from blixard.transport.http.openapi_rules import RULES
+from blixard.transport.http.openapi_rules import ALWAYS, RULES
 from blixard.transport.status import HTTP_STATUS
 from tests.support.raw_http import Raw
 from tests.support.samples import sample
 
 COPY = Path(__file__).parents[3] / "docs" / "openapi.json"
 DOCUMENT = openapi.document()
+ERRORS = {*map(str, HTTP_STATUS.values()), "405", "413", "429"}
 SCHEMAS = DOCUMENT["components"]["schemas"]
 
 
@@ -52,9 +55,8 @@ BIDIRECTIONAL = [method for method in METHODS if method.kind is Kind.BIDIRECTION
 @pytest.mark.parametrize("method", BIDIRECTIONAL, ids=lambda m: m.key)
 def test_a_bidirectional_method_is_an_upgrade(method) -> None:
     operation = DOCUMENT["paths"][f"/v1/{method.key}"]["get"]
-    errors = map(str, HTTP_STATUS.values())
-    assert set(operation["responses"]) == {"101", "426", *errors}
-    assert [p.get("name") for p in operation["parameters"]] == [None, "request"]
+    assert set(operation["responses"]) == {"101", "426", *ERRORS}
+    assert [p.get("name") for p in operation["parameters"]] == [None, None, "request"]
     assert "requestBody" not in operation
 
 
@@ -64,17 +66,18 @@ POSTED = [method for method in METHODS if method.kind is not Kind.BIDIRECTIONAL]
 @pytest.mark.parametrize("method", POSTED, ids=lambda m: m.key)
 def test_every_method_with_its_errors_and_headers(method) -> None:
     operation = DOCUMENT["paths"][f"/v1/{method.key}"]["post"]
-    assert set(operation["responses"]) == {"200", *map(str, HTTP_STATUS.values())}
+    assert set(operation["responses"]) == {"200", *ERRORS}
     names = [parameter.get("$ref", "").rpartition("/")[2] for parameter in operation["parameters"]]
     assert ("RequestId" in names) == (method.effect == "replicated")
-    assert "Timeout" in names
+    assert {"Timeout", "Caller"} <= set(names)
     body, reply = operation["requestBody"]["content"], operation["responses"]["200"]["content"]
     assert list(body) == [
         "application/octet-stream" if method.kind is Kind.UPLOAD else "application/json"
     ]
-    assert list(reply) == [
+    assert next(iter(reply)) == (
         "application/x-ndjson" if method.kind is Kind.SERVER_STREAM else "application/json"
-    ]
+    )
+    assert all("schema" in one for one in (*body.values(), *reply.values()))
     assert method.request.__name__ in SCHEMAS
     assert method.reply.__name__ in SCHEMAS
 
@@ -94,16 +97,14 @@ def test_requests_name_nothing_else(method) -> None:
     assert any("no_such_field" in error.message for error in errors)
 
 
-def test_every_error_conforms_to_its_status_alone() -> None:
+def test_every_error_has_the_one_schema() -> None:
     for code, status in HTTP_STATUS.items():
         body = json.loads(encode_error(BlixardError(code, "no", field="name", retry_after=1.5)))
-        for other in set(HTTP_STATUS.values()):
-            content = DOCUMENT["components"]["responses"][f"Error{other}"]["content"]
-            schema = {
-                **content["application/json"]["schema"],
-                "components": DOCUMENT["components"],
-            }
-            assert Draft202012Validator(schema).is_valid(body) == (other == status)
+        validator("ErrorReply").validate(body)
+        response = DOCUMENT["components"]["responses"][f"Error{status}"]
+        assert f"`{code.value}`" in response["description"]
+        assert response["content"]["application/json"]["schema"] == reference("ErrorReply")
+    assert "Retry-After" in DOCUMENT["components"]["responses"]["Error429"]["headers"]
     assert set(SCHEMAS["Code"]["enum"]) == {code.value for code in Code}
 
 
@@ -130,7 +131,10 @@ def test_rules_name_fields_that_exist() -> None:
     [
         ("VmSpecInput", {"name": "a"}, {}),
         ("VmSpecInput", {"name": "a" * 63}, {"name": "a" * 64}),
-        ("VmSpecInput", {"name": "a", "memory_mib": 32}, {"name": "a", "memory_mib": 31}),
+        ("GetTenantQuotaRequest", {"tenant": "*"}, {"tenant": "**"}),
+        ("ListVmsRequest", {"tenant": "shared2"}, {"tenant": "shared"}),
+        ("ListAuditEventsRequest", {"method": "VmService/StopVm"}, {"method": "Stop"}),
+        ("CopyFromVmRequest", {"name": "a", "path": "/a/.b"}, {"path": "/a/.."}),
         ("VmSpecInput", {"name": "a", "memory_mib": 0}, {"name": "a", "memory_mib": -1}),
         ("VmSpecInput", {"name": "a", "vcpus": 512}, {"name": "a", "vcpus": 513}),
         ("VmSpecInput", {"name": "a", "image": "d:1"}, {"name": "a", "image": "d:"}),
@@ -148,6 +152,41 @@ def test_rules_name_fields_that_exist() -> None:
 def test_limits(name: str, right: dict[str, object], wrong: dict[str, object]) -> None:
     assert validator(name).is_valid(right)
     assert not validator(name).is_valid({**right, **wrong} if wrong else wrong)
+
+
+def within(part: object) -> Iterator[dict]:
+    """Every object of a part of the document."""
+    if isinstance(part, dict):
+        yield part
+    if isinstance(part, dict | list):
+        for inner in part.values() if isinstance(part, dict) else part:
+            yield from within(inner)
+
+
+def test_it_has_nothing_that_generators_are_known_to_get_wrong() -> None:
+    for one in within(DOCUMENT["components"]):
+        assert not {"allOf", "oneOf", "not", "const"} & one.keys(), one
+        if "anyOf" in one:
+            assert "type" not in one and one["anyOf"][1:] == [{"type": "null"}], one
+        if one.get("type") == "integer" and "minimum" in one:
+            bits = {"int32": 31, "int64": 63}[one["format"]]
+            assert one.get("maximum", 0) < 2**bits, one
+        if isinstance(one.get("items"), dict):
+            assert {"type", "$ref"} & one["items"].keys(), one
+        assert all(member and "/" not in member for member in one.get("enum", ())), one
+    assert SCHEMAS["Image"]["properties"]["size_bytes"]["format"] == "int64"
+
+
+def test_every_operation_has_a_summary_of_its_own() -> None:
+    summaries = [one["summary"] for path in DOCUMENT["paths"].values() for one in path.values()]
+    assert len(set(summaries)) == len(summaries)
+    assert {"Create VM", "List VM images"} <= set(summaries)
+
+
+def test_what_always_comes_is_not_nullable() -> None:
+    for name, field in ALWAYS:
+        assert "$ref" in SCHEMAS[name]["properties"][field]
+    assert {"type": "null"} in SCHEMAS["WaitVmReply"]["properties"]["vm"]["anyOf"]
 
 
 def test_comments_of_methods() -> None:

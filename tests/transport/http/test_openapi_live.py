@@ -48,7 +48,9 @@ DIALLING = (
 def document() -> dict:
     """The document without its header parameters: each call here brings its own timeout.
 
-    And without upgrades: whoever draws requests does not speak WebSocket.
+    And without upgrades: whoever draws requests does not speak WebSocket. What the document says
+    of a text's content and of a stream's lines stands where the drawer looks for it; and `null`,
+    which is no body, is not drawn as a wrong one.
     """
     whole = openapi.document()
     for method in DIALLING:
@@ -65,10 +67,24 @@ def document() -> dict:
         for operation in path.values():
             declared = operation.get("parameters", [])
             operation["parameters"] = [one for one in declared if "$ref" not in one]
+            for one in operation["parameters"]:
+                text = one.pop("schema")
+                one["content"] = {text["contentMediaType"]: {"schema": text["contentSchema"]}}
+            content = operation["responses"]["200"]["content"]
+            if lines := content.get("application/x-ndjson"):
+                lines["schema"] = lines.pop("x-blixard-line")
+                del content["application/octet-stream"]
     return whole
 
 
 schema = schemathesis.openapi.from_dict(document())
+
+
+@schema.hook
+def filter_case(ctx, case) -> bool:
+    return case.body is not None
+
+
 CHECKS = [
     openapi_checks.status_code_conformance,
     openapi_checks.content_type_conformance,

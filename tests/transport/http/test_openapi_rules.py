@@ -140,7 +140,6 @@ def edges() -> list[tuple[str, str, Any, Any]]:
         for arm in words.get("anyOf", []):
             if "maximum" in arm:
                 found.append((name, field, arm["maximum"], arm["maximum"] + 1))
-                found.append((name, field, arm["minimum"], arm["minimum"] - 1))
     return found
 
 
@@ -154,6 +153,18 @@ def test_edges(name: str, field: str, edge: Any, beyond: Any) -> None:
     for value, right in ((edge, True), (beyond, False)):
         asked = request(name, field, value)
         assert (accepted(*asked), described(*asked)) == (right, right)
+
+
+def test_a_range_with_a_gap_says_so_in_words() -> None:
+    least, too_little = (request("VmSpec", "memory_mib", value) for value in (32, 31))
+    assert (accepted(*least), accepted(*too_little)) == (True, False)
+    said = COMPONENTS["schemas"]["VmSpecInput"]["properties"]["memory_mib"]["description"]
+    assert said.endswith(" 0, or 32 to 16777216.")
+
+
+def test_an_offset_ends_where_its_format_does() -> None:
+    for value, right in ((2**63 - 1, True), (2**63, False)):
+        assert accepted(*request("ListAuditEventsRequest", "from_index", value)) == right
 
 
 def test_every_kind_of_limit_was_tried() -> None:

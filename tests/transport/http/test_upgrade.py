@@ -130,3 +130,31 @@ async def test_a_client_that_answers_no_ping_is_not_cut(
         while (message := await ws.receive()).type is aiohttp.WSMsgType.PING:
             continue
         assert message.json()["data"] == "Mg=="
+
+
+async def test_after_the_last_item_pings_and_a_close_are_answered(
+    session: aiohttp.ClientSession, dispatcher: ScriptedDispatcher
+) -> None:
+    ended = asyncio.Event()
+
+    async def goes_on(call: Call) -> AsyncIterator[Value]:
+        try:
+            assert [item async for item in call.inputs] == []
+            yield r.ConsoleChunk(data=b"1")
+            await asyncio.Event().wait()
+        finally:
+            ended.set()
+
+    async def next_but_pings(ws: aiohttp.ClientWebSocketResponse) -> aiohttp.WSMessage:
+        while (message := await ws.receive()).type is aiohttp.WSMsgType.PING:
+            continue
+        return message
+
+    dispatcher.on_stream(CONSOLE, goes_on)
+    async with session.ws_connect(URL, autoping=False) as ws:
+        await ws.send_str("")
+        assert (await next_but_pings(ws)).json()["data"] == "MQ=="
+        await ws.ping(b"there?")
+        assert (await next_but_pings(ws))[:2] == (aiohttp.WSMsgType.PONG, b"there?")
+        await ws.close()
+        assert (ws.close_code, ended.is_set()) == (1000, True)

@@ -91,8 +91,8 @@ def test_what_is_no_head_and_no_error(content: bytes) -> None:
 
 def test_a_head_of_a_later_version_may_say_more() -> None:
     ((_, content), _) = taken(Frames(versioned=True), framing.opening(HEAD, b""), 1000)
-    assert content[0] == 0x97  # an array of seven
-    assert framing.head_of(b"\x98" + content[1:] + b"\xc0") == HEAD
+    assert content[0] == 0x98  # an array of eight
+    assert framing.head_of(b"\x99" + content[1:] + b"\xc0") == HEAD
 
 
 def test_each_service_has_a_protocol_of_its_own() -> None:

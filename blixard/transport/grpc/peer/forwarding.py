@@ -16,6 +16,7 @@ from blixard.transport.grpc.peer.channels import Channels, Lane
 from blixard.transport.grpc.peer.guard import Guard
 
 PRINCIPAL_KEY = "blixard-principal-bin"
+ADDRESS_KEY = "blixard-address"
 
 
 class Forwarder:
@@ -40,6 +41,8 @@ class Forwarder:
         metadata: tuple[tuple[str, str | bytes], ...] = self._channels.metadata
         if call is not None:
             metadata = (*metadata, (PRINCIPAL_KEY, call.principal.told()))
+            if call.address:
+                metadata = (*metadata, (ADDRESS_KEY, call.address))
         return GrpcClient.over(
             connection.channel,
             connection.target,
@@ -54,5 +57,5 @@ def origin(guard: Guard, context: Any) -> Origin:
     :raises BlixardError: why the member is refused.
     """
     member = guard.identify(context)
-    said = dict(context.invocation_metadata() or ()).get(PRINCIPAL_KEY)
-    return origin_of(member, said)
+    said = dict(context.invocation_metadata() or ())
+    return origin_of(member, said.get(PRINCIPAL_KEY), said.get(ADDRESS_KEY, ""))

@@ -39,11 +39,12 @@ async def test_the_caller_is_whom_the_member_names() -> None:
         assert caught.value.retry_after is not None
         two.wire.serve(there)
         await one.wire.forwarder.unary(
-            2, call(LIST, r.ListVmsRequest(), caller="awx job 7", request_id="id-1")
+            2, call(LIST, r.ListVmsRequest(), caller="awx job 7", request_id="id-1", address="::1")
         )
     (come,) = there.calls
     assert (come.principal, come.asked, come.wire) == (ANNA, "n1", "peer")
     assert (come.caller, come.request_id, come.deadline) == ("awx job 7", "id-1", None)
+    assert come.address == "::1"
 
 
 async def test_a_member_that_dies_in_mid_stream() -> None:

@@ -85,6 +85,9 @@ events:
     caller:
       description: What the caller calls itself.
       type: str
+    address:
+      description: The caller's IP address; empty on a Unix socket.
+      type: str
     method:
       description: What was called.
       type: str

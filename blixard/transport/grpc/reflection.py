@@ -1,0 +1,92 @@
+"""Server reflection, in its versions v1 and v1alpha.
+
+The two have the same messages under other names, and grpcio-reflection knows v1alpha alone: its
+servicer answers for both.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+import grpc
+from google.protobuf import descriptor_pb2, descriptor_pool
+from google.rpc import error_details_pb2  # noqa: F401 - for who wants to show an error's details
+from grpc_reflection.v1alpha import reflection, reflection_pb2
+
+from blixard.schema.descriptors import pool
+from blixard.transport.grpc.listener import Listener
+
+_NAMES = (reflection.SERVICE_NAME, reflection.SERVICE_NAME.replace("v1alpha", "v1"))
+
+
+def add_reflection(listener: Listener, services: Iterable[str]) -> None:
+    """Have a listener describe these services, and reflection itself."""
+    servicer = reflection.aio.ReflectionServicer((*services, *_NAMES), pool=_Descriptors())
+    handler = grpc.stream_stream_rpc_method_handler(
+        servicer.ServerReflectionInfo,
+        request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
+        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
+    )
+    listener.add_generic_rpc_handlers(
+        grpc.method_handlers_generic_handler(name, {"ServerReflectionInfo": handler})
+        for name in _NAMES
+    )
+
+
+class _Descriptors:
+    """The lookups that grpcio-reflection makes, over all pools.
+
+    The package's protobuf types live in a pool of their own; health and reflection itself are
+    registered by their libraries in the default one.
+    """
+
+    def FindFileByName(self, name: str) -> Any:  # noqa: N802 - DescriptorPool's name
+        """:raises KeyError: where no pool has it."""
+        return _found("FindFileByName", name)
+
+    def FindFileContainingSymbol(self, symbol: str) -> Any:  # noqa: N802 - as above
+        """:raises KeyError: where no pool has it. To a pool, a method is no symbol."""
+        with suppress(KeyError):
+            return _found("FindFileContainingSymbol", symbol)
+        service, _, method = symbol.rpartition(".")
+        return _found("FindServiceByName", service).methods_by_name[method].containing_service.file
+
+    def FindMessageTypeByName(self, name: str) -> Any:  # noqa: N802 - as above
+        """:raises KeyError: where no pool has it."""
+        return _found("FindMessageTypeByName", name)
+
+    def FindExtensionByNumber(self, message: Any, number: int) -> Any:  # noqa: N802 - as above
+        """:raises KeyError: always: no message of ours has extensions."""
+        raise KeyError(f"{message.full_name} has no extension {number}")
+
+    def FindAllExtensions(self, message: Any) -> list[Any]:  # noqa: N802 - as above
+        """No message of ours has extensions."""
+        return []
+
+
+def _found(lookup: str, name: str) -> Any:
+    for known in (pool(), descriptor_pool.Default()):
+        with suppress(KeyError):
+            return getattr(known, lookup)(name)
+    return getattr(_version_1(), lookup)(name)
+
+
+@cache
+def _version_1() -> descriptor_pool.DescriptorPool:
+    """A pool with the description of v1."""
+    file = descriptor_pb2.FileDescriptorProto.FromString(reflection_pb2.DESCRIPTOR.serialized_pb)
+    file.name, file.package = "grpc/reflection/v1/reflection.proto", "grpc.reflection.v1"
+    file.ClearField("options")
+    for message in file.message_type:
+        for field in message.field:
+            if field.type_name:
+                field.type_name = field.type_name.replace("v1alpha", "v1")
+    for method in file.service[0].method:
+        method.input_type = method.input_type.replace("v1alpha", "v1")
+        method.output_type = method.output_type.replace("v1alpha", "v1")
+    own = descriptor_pool.DescriptorPool()
+    own.Add(file)
+    return own

@@ -1,0 +1,60 @@
+# Alert rules for Prometheus. They take the job to be called blixard.
+groups:
+  - name: blixard
+    rules:
+      - alert: BlixardNodeDown
+        expr: up{job="blixard"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+      - alert: BlixardNoLeader
+        expr: blixard_consensus_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows of no leader, and takes no changes"
+      - alert: BlixardStoreNearlyFull
+        expr: blixard_store_free_bytes <= 0.1 * (blixard_store_free_bytes + blixard_store_used_bytes)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has room for {{ $value | humanize1024 }}B more of images"
+      - alert: BlixardImageDamaged
+        expr: blixard_images_damaged > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged image that is not being mended"
+      - alert: BlixardCertificateEnds
+        expr: blixard_certificate_end_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} ends within 14 days"
+      - alert: BlixardClockOff
+        expr: max by (job, member) (abs(blixard_clock_offset_seconds)) > 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.member }} is {{ $value }} s off"
+      - alert: BlixardVmFailed
+        expr: blixard_node_vms{state="failed"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "VMs have failed on {{ $labels.instance }}: {{ $value }}"
+      # A counter appears with its first event, in which increase() alone sees none.
+      - alert: BlixardMoveFailed
+        expr: >
+          increase(blixard_migrations_total{result="failed"}[15m]) > 0
+          or (blixard_migrations_total{result="failed"} unless blixard_migrations_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "A VM could not be moved from {{ $labels.instance }}"
+      - alert: BlixardDefect
+        expr: >
+          increase(blixard_requests_total{code="internal"}[15m]) > 0
+          or (blixard_requests_total{code="internal"} unless blixard_requests_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.method }} failed inside the daemon on {{ $labels.instance }}"

@@ -1,0 +1,106 @@
+# For promtool test rules: each alert at a time when it fires, and at one when it does not.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="blixard", instance="n1"}', values: 0x60}
+      - {series: 'up{job="blixard", instance="n2"}', values: 1x60}
+      - {series: 'up{job="other", instance="n3"}', values: 0x60}
+    alert_rule_test:
+      - alertname: BlixardNodeDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, instance: n1}
+            exp_annotations: {summary: "n1 does not answer"}
+      - {alertname: BlixardNodeDown, eval_time: 1m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_consensus_has_leader{instance="n1"}', values: 1 1 0x60}
+      - {series: 'blixard_consensus_has_leader{instance="n2"}', values: 1x3 0 1x60}
+    alert_rule_test:
+      - alertname: BlixardNoLeader
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1}
+            exp_annotations: {summary: "n1 knows of no leader, and takes no changes"}
+      - {alertname: BlixardNoLeader, eval_time: 2m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_store_free_bytes{instance="n1"}', values: 1024x60}
+      - {series: 'blixard_store_used_bytes{instance="n1"}', values: 10240x60}
+      - {series: 'blixard_store_free_bytes{instance="n2"}', values: 2048x60}
+      - {series: 'blixard_store_used_bytes{instance="n2"}', values: 10240x60}
+    alert_rule_test:
+      - alertname: BlixardStoreNearlyFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations: {summary: "n1 has room for 1kiB more of images"}
+      - {alertname: BlixardStoreNearlyFull, eval_time: 10m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_images_damaged{instance="n1"}', values: 1x60}
+      - {series: 'blixard_images_damaged{instance="n2"}', values: 1x10 0x50}
+    alert_rule_test:
+      - alertname: BlixardImageDamaged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations: {summary: "n1 has a damaged image that is not being mended"}
+      - {alertname: BlixardImageDamaged, eval_time: 10m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_certificate_end_timestamp_seconds{instance="n1", certificate="node"}', values: 1210200x60}
+      - {series: 'blixard_certificate_end_timestamp_seconds{instance="n1", certificate="ca"}', values: 99999999x60}
+    alert_rule_test:
+      - alertname: BlixardCertificateEnds
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, certificate: node}
+            exp_annotations: {summary: "The node certificate of n1 ends within 14 days"}
+      - {alertname: BlixardCertificateEnds, eval_time: 5m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_clock_offset_seconds{instance="n1", member="n3"}', values: -30x60}
+      - {series: 'blixard_clock_offset_seconds{instance="n2", member="n3"}', values: -30x60}
+      - {series: 'blixard_clock_offset_seconds{instance="n2", member="n1"}', values: 1x60}
+    alert_rule_test:
+      - alertname: BlixardClockOff
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, member: n3}
+            exp_annotations: {summary: "The clock of n3 is 30 s off"}
+      - {alertname: BlixardClockOff, eval_time: 2m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_node_vms{instance="n1", state="failed"}', values: 2x60}
+      - {series: 'blixard_node_vms{instance="n1", state="running"}', values: 5x60}
+    alert_rule_test:
+      - alertname: BlixardVmFailed
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, state: failed}
+            exp_annotations: {summary: "VMs have failed on n1: 2"}
+      - {alertname: BlixardVmFailed, eval_time: 2m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_migrations_total{instance="n1", result="failed"}', values: _x20 1x40}
+      - {series: 'blixard_migrations_total{instance="n1", result="completed"}', values: 0+1x60}
+    alert_rule_test:
+      - alertname: BlixardMoveFailed
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, result: failed}
+            exp_annotations: {summary: "A VM could not be moved from n1"}
+      - {alertname: BlixardMoveFailed, eval_time: 50m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_requests_total{instance="n1", method="StopVm", code="internal"}', values: 1x20 2x40}
+      - {series: 'blixard_requests_total{instance="n1", method="StopVm", code="ok"}', values: 0+1x60}
+    alert_rule_test:
+      - alertname: BlixardDefect
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, method: StopVm, code: internal}
+            exp_annotations: {summary: "StopVm failed inside the daemon on n1"}
+      - {alertname: BlixardDefect, eval_time: 50m}
