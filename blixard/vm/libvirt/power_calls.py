@@ -8,6 +8,7 @@ from functools import partial
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.check import check_uuid
 from blixard.vm.libvirt import domains, lookup
+from blixard.vm.libvirt.agent_watch import AgentWatch
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.connection import Connection
 from blixard.vm.network_table import NetworkTable
@@ -28,6 +29,7 @@ class PowerCalls:
     _serial: SerialWork
     _owner: str
     _networks: NetworkTable
+    _watch: AgentWatch
 
     async def start(self, uuid: str) -> None:
         boot = partial(domains.start, networks=self._networks)
@@ -47,6 +49,7 @@ class PowerCalls:
 
     async def destroy(self, uuid: str) -> None:
         await self._in_turn(self._ends, f"destroy domain {uuid}", uuid, domains.destroy)
+        self._watch.forget(uuid)  # or its next boot would seem to have this one's agent
 
     async def pause(self, uuid: str) -> None:
         await self._in_turn(self._guests, f"pause domain {uuid}", uuid, domains.pause)
