@@ -49,7 +49,11 @@ turn_of() {
 
 # layers_under RELEASE: what is under a host's disk, the uppermost first.
 layers_under() {
-    if [ "$BARE" = yes ]; then layer bare "$1"; else echo "$(layer python "$1"):$(layer base "$1")"; fi
+    case $BARE$WITH_LIBVIRT in
+    yesno) layer bare "$1" ;;
+    yesyes) layer base "$1" ;;
+    *) echo "$(layer python "$1"):$(layer base "$1")" ;;
+    esac
 }
 
 # make_host HOST: its disk, unless it has one.
@@ -73,8 +77,11 @@ make_host() {
     install -m 600 "$STATE/key.pub" "$disk/root/.ssh/authorized_keys"
     if [ "$BARE" = yes ]; then
         # As fill_base does: the package leaves the file as it finds it.
-        mkdir "$disk/etc/libvirt"
+        mkdir -p "$disk/etc/libvirt"
         echo 'host_uuid_source = "machine-id"' >"$disk/etc/libvirt/libvirtd.conf"
+        # The base has no lists of packages, and Ansible would take their new directory for fresh ones.
+        install -d -m 755 "$disk"/var{,/lib,/lib/apt,/lib/apt/lists}
+        touch -d @0 "$disk/var/lib/apt/lists"
     else
         mkdir "$disk/etc/blixard"
         sed "s/^#accelerator = .*/accelerator = \"$(accelerator "$release")\"/" packaging/blixard.toml >"$disk/etc/blixard/blixard.toml"

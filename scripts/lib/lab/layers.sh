@@ -8,13 +8,14 @@
 #   python  /opt: the virtual environment with these
 #   code    Blixard itself, from this checkout, installed as the README says; copied into each host
 #
-# A host is bare, or python is laid on base. python only adds files, so a system can be laid by
-# overlayfs or copied together.
+# A host is bare, or base, or python is laid on base. python only adds files, so a system can be laid
+# by overlayfs or copied together.
 
 LAYERS=$(realpath -m "${LAB_CACHE:-.cache/lab}")
 readonly LAYERS
 readonly BARE_PACKAGES=(systemd systemd-sysv dbus openssh-server iproute2 iputils-ping curl python3 python3-apt)
 readonly HOST_PACKAGES=(nftables logrotate python3-venv python3-libvirt "${RUN_PACKAGES[@]}")
+readonly MIRROR_PACKAGES=("${HOST_PACKAGES[@]}" etcd-server etcd-client) # for blixard_consensus: etcd
 
 # layer KIND RELEASE: its directory, whether it is there or not.
 layer() {
@@ -22,7 +23,7 @@ layer() {
 }
 
 key_of_bare() {
-    echo "${BARE_PACKAGES[@]}" "${HOST_PACKAGES[@]}"
+    echo "${BARE_PACKAGES[@]}" "${MIRROR_PACKAGES[@]}"
     declare -f fill_bare fill_mirror bootstrap add_packages
 }
 
@@ -92,7 +93,7 @@ fill_bare() {
 fill_mirror() {
     local package
     mkdir -p "$1/srv/mirror/partial"
-    chroot "$1" apt-get -qq -y -o Dir::Cache::archives=/srv/mirror --no-install-recommends --download-only install "${HOST_PACKAGES[@]}"
+    chroot "$1" apt-get -qq -y -o Dir::Cache::archives=/srv/mirror --no-install-recommends --download-only install "${MIRROR_PACKAGES[@]}"
     empty_caches "$1"
     rm -rf "$1"/srv/mirror/{partial,lock}
     (
