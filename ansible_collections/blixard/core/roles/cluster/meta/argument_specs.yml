@@ -36,6 +36,8 @@ argument_specs:
       - Moves all VMs of the node to other nodes, copies the images that only it has, and removes it.
         The play needs at least one other member of the cluster.
       - If a VM cannot move, or the node has a volume that no VM uses, the run fails and the node stays a member.
+      - With C(blixard_consensus=etcd) its member leaves etcd too, its daemon is stopped, and its keys for etcd are
+        deleted.
       - Nothing is uninstalled. Take the host out of the inventory afterwards.
     options:
       blixard_remove:

@@ -29,3 +29,15 @@
 - name: Continue on one member that stays
   ansible.builtin.include_tasks: remove_member.yml
   when: inventory_hostname == blixard_removers[0].host
+
+- name: Stop the daemon and etcd on the removed host, and delete its keys for etcd
+  ansible.builtin.command:
+    argv:
+      - /usr/local/sbin/blixard-etcd
+      - leave
+      - "{{ (blixard_settings | default({})).node.data_dir | default('/var/lib/blixard') }}"
+  changed_when: true
+  when:
+    - blixard_reached is reachable
+    - blixard_has_etcd and blixard_member == blixard_remove
+    - hostvars[blixard_removers[0].host].blixard_gone | default(false)

@@ -10,6 +10,14 @@
     msg: "{{ blixard_remove }} is not in the cluster (nodes: {{ blixard_names | join(', ') }})"
   when: blixard_remove not in blixard_names
 
+- name: Look whether etcd can do without it
+  ansible.builtin.command:
+    argv: [/usr/local/sbin/blixard-etcd, expel, "{{ blixard_remove }}", --dry-run]
+  register: blixard_in_etcd
+  changed_when: false
+  check_mode: false
+  when: blixard_has_etcd
+
 - name: Empty and remove the node
   when: blixard_remove in blixard_names
   block:
@@ -38,3 +46,13 @@
           {{ blixard_remove }}
           {{ 'would be removed.' if ansible_check_mode else 'was removed. Take it out of the inventory.' }}
       changed_when: ansible_check_mode
+
+- name: Remove its member from etcd
+  ansible.builtin.command:
+    argv: [/usr/local/sbin/blixard-etcd, expel, "{{ blixard_remove }}"]
+  changed_when: true
+  when: blixard_in_etcd.stdout | default('') | length > 0
+
+- name: Note that it is gone
+  ansible.builtin.set_fact:
+    blixard_gone: true

@@ -39,3 +39,6 @@ blixard_names: "{{ (blixard_status.members + blixard_listed.nodes) | map(attribu
 blixard_leaving: >-
   {{ blixard_status.members | selectattr('name', 'eq', blixard_remove) | first
      | default({'id': none, 'state': 'unreachable'}) }}
+
+# Whether the role blixard.core.etcd has set this host up.
+blixard_has_etcd: "{{ 'blixard_etcd' in blixard_reached.ansible_facts.ansible_local | default({}) }}"

@@ -3,6 +3,7 @@
 blixard_wheelhouse: ""
 blixard_index_url: ""
 blixard_settings: {}
+blixard_consensus: raft
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input
 blixard_ports: [7001, 7002, 7003, 7004, 8001]

@@ -33,6 +33,16 @@ argument_specs:
           - The daemon checks it before it takes the place of the old file.
         type: dict
         default: {}
+      blixard_consensus:
+        description:
+          - Who keeps the cluster's log, the same for all hosts and for the cluster's whole life.
+          - V(raft) is the daemon's own engine. V(etcd) sets up Debian's etcd by the role C(blixard.core.etcd), and
+            opens the ports 2379 and 2380 too.
+          - For an etcd that is there already, leave this alone and name it in O(blixard_settings).
+        type: str
+        choices: [raft, etcd]
+        default: raft
+        version_added: 0.9.0
       blixard_firewall:
         description:
           - In which firewall to open the ports.

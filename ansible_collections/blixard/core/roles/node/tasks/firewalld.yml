@@ -9,5 +9,5 @@
   changed_when: blixard_opened.stderr.count('ALREADY_ENABLED') < blixard_opens | length
   vars:
     blixard_opens: >-
-      {{ blixard_ports | map('regex_replace', '^(.*)$', '--add-port=\1/tcp') +
+      {{ blixard_all_ports | map('regex_replace', '^(.*)$', '--add-port=\1/tcp') +
          blixard_udp_ports | map('regex_replace', '^(.*)$', '--add-port=\1/udp') }}

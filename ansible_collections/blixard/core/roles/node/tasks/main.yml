@@ -1,4 +1,20 @@
 ---
+- name: Look which engine has this host's log
+  ansible.builtin.command:
+    argv: [ls, "{{ blixard_settings.node.data_dir | default('/var/lib/blixard') }}"]
+  register: blixard_data
+  changed_when: false
+  failed_when: false # a new host has none
+  check_mode: false
+
+- name: Refuse to change the engine
+  ansible.builtin.fail:
+    msg: >-
+      The log of {{ inventory_hostname }} is kept by {{ blixard_engines[0] }}, and does not move to
+      {{ blixard_engine }}. Put "blixard_consensus: {{ blixard_engines[0] }}" into the inventory.
+  any_errors_fatal: true
+  when: blixard_engines | length > 0 and blixard_engine not in blixard_engines
+
 - name: Install libvirt, QEMU and Python's venv
   ansible.builtin.apt:
     name: "{{ blixard_packages }}"
@@ -8,6 +24,15 @@
 
 - name: Install Blixard
   ansible.builtin.include_tasks: install.yml
+
+- name: Open its ports
+  ansible.builtin.include_tasks: firewall.yml
+  when: blixard_installed.stat.exists or not ansible_check_mode
+
+- name: Set up etcd
+  ansible.builtin.include_role:
+    name: blixard.core.etcd
+  when: blixard_consensus == 'etcd'
 
 # In check mode a new host has nothing yet that could be looked at.
 - name: Configure and start it

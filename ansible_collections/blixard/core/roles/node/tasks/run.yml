@@ -34,21 +34,11 @@
   loop_control:
     label: "{{ item.key }}"
 
-- name: Find the firewall in use
-  ansible.builtin.command:
-    argv: [systemctl, show, --property=ActiveState, --value, firewalld.service, nftables.service]
-  register: blixard_firewalls
-  changed_when: false
-  check_mode: false
-  when: blixard_firewall == 'auto'
-
-- name: Open the ports in firewalld
-  ansible.builtin.include_tasks: firewalld.yml
-  when: blixard_firewall_used == 'firewalld'
-
-- name: Open the ports in nftables
-  ansible.builtin.include_tasks: nftables.yml
-  when: blixard_firewall_used == 'nftables'
+- name: Found or join the cluster on etcd
+  ansible.builtin.include_role:
+    name: blixard.core.etcd
+    tasks_from: first_start.yml
+  when: blixard_consensus == 'etcd' and 'pki' not in blixard_data.stdout_lines and not ansible_check_mode
 
 - name: Start the daemon
   ansible.builtin.systemd_service:

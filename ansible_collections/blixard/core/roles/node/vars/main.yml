@@ -12,6 +12,24 @@ blixard_wheelhouse_path: >-
 
 blixard_socket: /run/blixard/api.sock
 
+# With blixard_consensus: etcd the role says where etcd is, and blixard_settings all else.
+blixard_on_etcd:
+  consensus:
+    engine: etcd
+    etcd:
+      endpoints: "{{ blixard_etcd_endpoints }}"
+      ca_file: /etc/blixard/etcd/ca.pem
+      cert_file: /etc/blixard/etcd/client.pem
+      key_file: /etc/blixard/etcd/client.key
+blixard_all_settings: >-
+  {{ blixard_settings | combine(blixard_on_etcd, recursive=true) if blixard_consensus == 'etcd' else blixard_settings }}
+blixard_all_ports: "{{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else []) }}"
+
+# The engine that is asked for, and those whose files the host has.
+blixard_engine: >-
+  {{ 'etcd' if 'etcd' in [blixard_consensus, blixard_settings.consensus.engine | default('')] else 'raft' }}
+blixard_engines: "{{ blixard_data.stdout_lines | select('in', ['raft', 'etcd']) }}"
+
 # Its name in the cluster.
 blixard_member: "{{ (blixard_settings.node | default({})).name | default(ansible_facts.hostname) }}"
 

@@ -13,3 +13,9 @@
   until: blixard_answer.rc == 0
   retries: "{{ (blixard_health_timeout / 2) | int }}"
   delay: 2
+
+- name: Wait until its member of etcd has caught up
+  ansible.builtin.command:
+    argv: [/usr/local/sbin/blixard-etcd, well, "{{ blixard_health_timeout }}"]
+  changed_when: false
+  when: inventory_hostname in blixard_etcd_of_turn

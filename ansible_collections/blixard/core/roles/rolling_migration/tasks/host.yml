@@ -8,6 +8,16 @@
         can_miss: "{{ 0 if blixard_without_majority else blixard_voters_of_turn | length }}"
         wait_timeout: "{{ blixard_health_timeout }}"
 
+    - name: Wait until etcd can do without it
+      ansible.builtin.command:
+        argv:
+          - /usr/local/sbin/blixard-etcd
+          - spare
+          - "{{ blixard_etcd_of_turn | length }}"
+          - "{{ blixard_health_timeout }}"
+      changed_when: false
+      when: inventory_hostname in blixard_etcd_of_turn and not blixard_without_majority
+
     - name: Upgrade packages while guests run on
       ansible.builtin.include_tasks: upgrade.yml
       when: blixard_upgrade == 'running' and blixard_to_upgrade

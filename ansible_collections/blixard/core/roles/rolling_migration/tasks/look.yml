@@ -9,6 +9,7 @@
     blixard_done: false
     blixard_serviced: false
     blixard_reboots: false
+    blixard_runs_etcd: "{{ ansible_local.blixard_etcd.member | default(false) }}"
     blixard_work:
       host: "{{ inventory_hostname }}"
       node: "{{ blixard_member }}"

@@ -108,6 +108,10 @@ blixard_still_on: >-
 blixard_voters_of_turn: >-
   {{ blixard_works | selectattr('host', 'in', blixard_turn) | map(attribute='node') | select('in', blixard_voters) }}
 
+# The hosts whose turn it is that run a member of etcd, set up by the role blixard.core.etcd.
+blixard_etcd_of_turn: >-
+  {{ blixard_turn | zip(blixard_turn | map('extract', hostvars, 'blixard_runs_etcd')) | selectattr(1) | map('first') }}
+
 # What became of a host that failed.
 blixard_stands: >-
   {{ 'It takes VMs again.' if blixard_reverted.node.state | default('') == 'active'

@@ -1,0 +1,60 @@
+---
+# The token is hidden, and in no file but one in memory, for as long as the start takes.
+- name: Start the daemon with a token
+  vars:
+    ansible_pipelining: true
+    directory: /run/systemd/system/blixardd.service.d
+  block:
+    - name: Create a token that lets it in
+      ansible.builtin.command:
+        argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + role }}"
+      vars:
+        role: "{{ ['--role', blixard_member_role] if blixard_member_role else [] }}"
+      delegate_to: "{{ blixard_etcd_seed }}"
+      register: blixard_etcd_token
+      changed_when: true
+      failed_when: false
+      no_log: true
+
+    - name: Say why there is none
+      ansible.builtin.fail:
+        msg: "{{ inventory_hostname }} did not join: {{ blixard_etcd_token.stderr }}"
+      when: blixard_etcd_token.rc != 0
+
+    - name: Hand it to the daemon
+      ansible.builtin.command:
+        argv: [sh, -c, 'mkdir -p "$0" && umask 077 && cat >"$0/join.token"', "{{ directory }}"]
+        stdin: "{{ blixard_etcd_token.stdout }}"
+      changed_when: true
+      no_log: true
+
+    - name: Tell it whom to ask
+      ansible.builtin.copy:
+        content: |
+          [Service]
+          Environment=BLIXARD_CLUSTER_JOIN={{ addresses | join(',') }}
+          Environment=BLIXARD_CLUSTER_JOIN_TOKEN_FILE={{ directory }}/join.token
+        dest: "{{ directory }}/join.conf"
+        mode: "0644"
+      vars:
+        addresses: >-
+          {{ (blixard_etcd_cluster.stdout | from_json).members | map(attribute='address')
+             | map('regex_replace', '[0-9]+$', blixard_api_port | string) }}
+
+    - name: Start it
+      ansible.builtin.systemd_service:
+        name: blixardd.service
+        state: restarted
+        daemon_reload: true
+
+    - name: Wait until it is a member
+      ansible.builtin.wait_for:
+        path: "{{ blixard_etcd_node_data }}/pki"
+        timeout: 180
+        msg: "{{ inventory_hostname }} did not join: see journalctl -u blixardd there"
+  always:
+    - name: Remove the token
+      ansible.builtin.file:
+        path: "{{ directory }}/{{ item }}"
+        state: absent
+      loop: [join.conf, join.token]

@@ -1,0 +1,48 @@
+---
+- name: Make the directory for settings of the unit
+  ansible.builtin.file:
+    path: /etc/systemd/system/etcd.service.d
+    state: directory
+    mode: "0755"
+
+# Before the package, which would start an etcd without TLS.
+- name: Write the units
+  ansible.builtin.template:
+    src: "{{ item | basename }}.j2"
+    dest: /etc/systemd/system/{{ item }}
+    mode: "0644"
+    validate: "{{ check_calendar if item.endswith('.timer') else omit }}"
+  vars:
+    check_calendar: sh -c 'systemd-analyze calendar "$(sed -n s/^OnCalendar=//p "$0")"' %s
+  loop: [etcd.service.d/blixard.conf, blixard-etcd-backup.service, blixard-etcd-backup.timer]
+  register: blixard_etcd_units
+
+- name: Install etcd
+  ansible.builtin.apt:
+    name: etcd-server
+    install_recommends: false
+
+- name: Get a member's certificate
+  ansible.builtin.include_tasks: certificate.yml
+  vars:
+    blixard_etcd_kind: member
+  when: not blixard_etcd_own.member_fresh
+
+- name: Get the authority's key, so that it outlives any one member
+  ansible.builtin.include_tasks: authority_key.yml
+  when: not blixard_etcd_own.signs and inventory_hostname != blixard_etcd_keeper.host and not ansible_check_mode
+
+- name: Write the member's settings
+  ansible.builtin.template:
+    src: member.env.j2
+    dest: "{{ blixard_etcd_files }}/member.env"
+    mode: "0644"
+
+# In check mode a new member has no such unit yet.
+- name: Start the timer for backups
+  ansible.builtin.systemd_service:
+    name: blixard-etcd-backup.timer
+    enabled: true
+    state: started
+    daemon_reload: true
+  when: not (ansible_check_mode and blixard_etcd_units is changed)

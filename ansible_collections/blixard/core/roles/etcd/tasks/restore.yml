@@ -1,0 +1,53 @@
+---
+- name: Look what the hosts have of etcd
+  ansible.builtin.include_tasks: survey.yml
+
+- name: End before a host is touched
+  ansible.builtin.fail:
+    msg: "Cannot restore etcd: {{ blixard_etcd_restore_objections | join('; ') }}"
+  run_once: true
+  when: blixard_etcd_restore_objections | length > 0
+
+- name: Put etcd back
+  any_errors_fatal: true
+  when: not ansible_check_mode
+  block:
+    - name: Check and unpack the backup
+      ansible.builtin.command:
+        argv: ["{{ blixard_etcd_tool }}", unpack, "{{ blixard_etcd_restore_file }}"]
+      changed_when: true
+      when: inventory_hostname == blixard_etcd_restore_host
+
+    - name: Stop the daemons
+      ansible.builtin.systemd_service:
+        name: blixardd.service
+        state: stopped
+      when: blixard_etcd_own.is_node
+
+    - name: Stop the members, and set their data aside
+      ansible.builtin.command:
+        argv: ["{{ blixard_etcd_tool }}", set_aside]
+      changed_when: true
+      when: blixard_etcd_own.url | length > 0
+
+    - name: Begin a new etcd of the backup
+      ansible.builtin.command:
+        argv: ["{{ blixard_etcd_tool }}", restore]
+      changed_when: true
+      when: inventory_hostname == blixard_etcd_restore_host
+
+    - name: Have the other members join it
+      ansible.builtin.include_tasks: main.yml
+
+    - name: Start the daemons
+      ansible.builtin.systemd_service:
+        name: blixardd.service
+        state: started
+      when: blixard_etcd_own.is_node
+
+    - name: Wait until they serve
+      blixard.core.blixard_node_info:
+        name: "{{ blixard_etcd_name }}"
+        wait: true
+        transport: target
+      when: blixard_etcd_own.is_node

@@ -1,0 +1,28 @@
+---
+- name: Look at the host
+  ansible.builtin.script:
+    cmd: >-
+      blixard-etcd.sh survey {{ inventory_hostname | quote }} {{ blixard_etcd_node_data | quote }}
+      {{ blixard_etcd_address | quote }}
+  register: blixard_etcd_seen
+  changed_when: false
+  check_mode: false
+
+- name: Look at hosts that this run leaves out
+  ansible.builtin.script:
+    cmd: blixard-etcd.sh survey {{ item | quote }} {{ blixard_etcd_node_data | quote }}
+  loop: "{{ blixard_etcd_left_out }}"
+  delegate_to: "{{ item }}"
+  run_once: true
+  register: blixard_etcd_others
+  changed_when: false
+  ignore_unreachable: true
+  check_mode: false
+
+- name: Note what they have
+  ansible.builtin.set_fact:
+    blixard_etcd_views: >-
+      {{ (ansible_play_hosts | map('extract', hostvars, 'blixard_etcd_seen') + blixard_etcd_others.results)
+         | selectattr('rc', 'defined') | map(attribute='stdout') | map('from_json') }}
+    blixard_etcd_listed: {}
+  run_once: true
