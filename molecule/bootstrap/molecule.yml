@@ -1,9 +1,13 @@
 ---
-# playbooks/bootstrap.yml on bare hosts of scripts/lab:
-#   PATH=$PWD/.venv/bin:$PATH molecule test --scenario-name bootstrap
+# Bare hosts of Debian 12 and 13 become a cluster by playbooks/bootstrap.yml, which grows by one.
+#   PATH=$PWD/.venv/bin:$PATH molecule test -s bootstrap
+prerun: false
 ansible:
   env:
-    BLIXARD_LAB: molecule
+    BLIXARD_LAB: molecule-bootstrap
+    LAB_OPTIONS: --bare --release trixie,bookworm
+    BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
+    PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
     ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
   cfg:
     defaults:
@@ -15,11 +19,19 @@ ansible:
     args:
       ansible_playbook:
         - --inventory=${MOLECULE_PROJECT_DIRECTORY}/inventories/lab
+        - --inventory=${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/inventory
   playbooks:
-    create: create.yml
+    create: ../shared/create.yml
     converge: ../../playbooks/bootstrap.yml
-    side_effect: grow.yml
-    verify: verify.yml
-    destroy: destroy.yml
+    side_effect: ../shared/grow.yml
+    destroy: ../shared/destroy.yml
 scenario:
-  test_sequence: [destroy, create, converge, idempotence, side_effect, verify, destroy]
+  test_sequence:
+    - destroy
+    - create
+    - converge
+    - idempotence
+    - side_effect
+    - side_effect use.yml
+    - verify
+    - destroy

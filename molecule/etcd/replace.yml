@@ -1,0 +1,34 @@
+---
+- name: Remove a host that runs a member
+  ansible.builtin.import_playbook: blixard.core.remove_node
+  vars:
+    blixard_remove: node3
+
+- name: Look at what is left
+  hosts: blixard
+  gather_facts: false
+  tasks:
+    - name: See that two members are left
+      ansible.builtin.import_tasks: tasks/members.yml
+      vars:
+        members: [node1, node2]
+
+    - name: See that the removed host has no keys for etcd
+      ansible.builtin.stat:
+        path: /etc/blixard/etcd
+      register: files
+      failed_when: files.stat.exists == (inventory_hostname == 'node3')
+
+- name: Have a fourth host take its place, and the removed one come back as a client alone
+  ansible.builtin.import_playbook: ../shared/grow.yml
+  vars:
+    blixard_etcd_hosts: [node4]
+
+- name: Look at the hosts
+  hosts: blixard
+  gather_facts: false
+  tasks:
+    - name: See that there are three members again
+      ansible.builtin.import_tasks: tasks/members.yml
+      vars:
+        members: [node1, node2, node4]

@@ -1,0 +1,6 @@
+---
+- name: Bring an image to all hosts
+  ansible.builtin.import_playbook: ../../playbooks/image_rollout.yml
+  vars:
+    image_name: tiny
+    image_path: "{{ guest_image }}"

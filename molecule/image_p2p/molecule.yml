@@ -1,0 +1,39 @@
+---
+# An image reaches all hosts, and a host gets one from its peer while the origin is off.
+#   PATH=$PWD/.venv/bin:$PATH molecule test -s image_p2p
+prerun: false
+ansible:
+  env:
+    BLIXARD_LAB: molecule-image-p2p
+    LAB_OPTIONS: --release trixie
+    BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
+    PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_PIPELINING: "true"
+  cfg:
+    defaults:
+      collections_path: ${MOLECULE_PROJECT_DIRECTORY}
+      stdout_callback: blixard.core.brief
+    inventory:
+      unparsed_warning: false
+  executor:
+    args:
+      ansible_playbook:
+        - --inventory=${MOLECULE_PROJECT_DIRECTORY}/inventories/lab
+        - --inventory=${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/inventory
+  playbooks:
+    create: ../shared/create.yml
+    prepare: ../shared/prepare.yml
+    side_effect: without_origin.yml
+    destroy: ../shared/destroy.yml
+scenario:
+  test_sequence:
+    - destroy
+    - create
+    - prepare
+    - converge
+    - idempotence
+    - verify
+    - side_effect
+    - verify from_peer.yml
+    - destroy

@@ -1,0 +1,22 @@
+---
+- name: Bring node1 back
+  hosts: localhost
+  gather_facts: false
+  tasks:
+    - name: Switch it on
+      ansible.builtin.command:
+        argv: ["{{ lab }}", start, node1]
+      changed_when: true
+
+- name: Give no order
+  hosts: node1
+  gather_facts: false
+  tasks:
+    - name: Wait until libvirt runs its guest again
+      ansible.builtin.command:
+        argv: [virsh, --connect, qemu:///system, list, --name, --state-running]
+      register: running
+      changed_when: false
+      until: running.stdout.split() == ['web1']
+      retries: 120
+      delay: 2

@@ -1,0 +1,16 @@
+---
+- name: Look at the hosts that are left
+  hosts: node2,node3
+  gather_facts: false
+  tasks:
+    - name: Look at the guests
+      ansible.builtin.import_tasks: ../shared/tasks/look.yml
+
+    - name: See that web2 ran on, web3 has booted, and nobody has started web1
+      ansible.builtin.assert:
+        that:
+          - guests | sort == ['web2', 'web3']
+          - guests.web2 == before.web2
+          - guests.web3.host == 'node3'
+        quiet: true
+      run_once: true

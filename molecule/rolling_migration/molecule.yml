@@ -1,0 +1,36 @@
+---
+# All hosts reboot by playbooks/rolling_migration.yml while their guests run on.
+#   PATH=$PWD/.venv/bin:$PATH molecule test -s rolling_migration
+prerun: false
+ansible:
+  env:
+    BLIXARD_LAB: molecule-rolling-migration
+    LAB_OPTIONS: --release trixie
+    BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
+    PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_PIPELINING: "true"
+  cfg:
+    defaults:
+      collections_path: ${MOLECULE_PROJECT_DIRECTORY}
+      stdout_callback: blixard.core.brief
+    inventory:
+      unparsed_warning: false
+  executor:
+    args:
+      ansible_playbook:
+        - --inventory=${MOLECULE_PROJECT_DIRECTORY}/inventories/lab
+        - --inventory=${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/inventory
+  playbooks:
+    create: ../shared/create.yml
+    converge: ../../playbooks/rolling_migration.yml
+    destroy: ../shared/destroy.yml
+scenario:
+  test_sequence:
+    - destroy
+    - create
+    - prepare
+    - converge
+    - idempotence
+    - verify
+    - destroy

@@ -1,0 +1,16 @@
+---
+- name: Make a cluster
+  ansible.builtin.import_playbook: ../shared/prepare.yml
+
+- name: Run guests
+  ansible.builtin.import_playbook: ../shared/guests.yml
+
+- name: Note them
+  ansible.builtin.import_playbook: ../shared/note.yml
+
+- name: Have all hosts need a reboot
+  hosts: blixard
+  gather_facts: false
+  tasks:
+    - name: Ask for it
+      ansible.builtin.import_tasks: ../shared/tasks/ask_for_reboot.yml

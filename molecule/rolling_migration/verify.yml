@@ -1,0 +1,19 @@
+---
+- name: Look at the hosts
+  hosts: blixard
+  gather_facts: false
+  tasks:
+    - name: See that each was rebooted
+      ansible.builtin.import_tasks: ../shared/tasks/rebooted.yml
+
+    - name: Look at the guests
+      ansible.builtin.import_tasks: ../shared/tasks/look.yml
+
+    - name: See that each guest is back at home, and has not booted
+      ansible.builtin.assert:
+        that:
+          - guests[item].host == before[item].host
+          - guests[item].boot == before[item].boot
+        quiet: true
+      loop: [web1, web2]
+      run_once: true

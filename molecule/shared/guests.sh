@@ -1,0 +1,10 @@
+#!/bin/sh
+# The guests that run on this host, as YAML. It waits for each one's next heartbeat, so they are alive.
+set -eu
+export LIBVIRT_DEFAULT_URI=qemu:///system
+for name in $(virsh list --name --state-running); do
+    console=$(virsh dumpxml "$name" | sed -n "s/.*<log file='\([^']*\)'.*/\1/p" | head -n 1)
+    # shellcheck disable=SC2016 # expanded by the shell that is started
+    boot=$(timeout 300 sh -c 'tail -n 0 -F "$0" | grep -m 1 -aoE "ALIVE [0-9a-f-]{36}"' "$console")
+    echo "$name: {host: $(uname -n), boot: ${boot#ALIVE }, qemu: $(cat "/run/libvirt/qemu/$name.pid")}"
+done

@@ -1,0 +1,7 @@
+---
+- name: See that the host has booted since
+  ansible.builtin.command:
+    argv: [cat, /proc/sys/kernel/random/boot_id, /root/boot_id]
+  register: boots
+  changed_when: false
+  failed_when: boots.rc != 0 or boots.stdout_lines | unique | length != 2

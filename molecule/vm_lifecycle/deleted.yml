@@ -1,0 +1,23 @@
+---
+- name: Look what is left
+  hosts: blixard
+  gather_facts: false
+  tasks:
+    - name: See that libvirt has no domain
+      ansible.builtin.command:
+        argv: [virsh, --connect, qemu:///system, list, --all, --name]
+      register: domains
+      changed_when: false
+      failed_when: domains.rc != 0 or domains.stdout.split() | length > 0
+
+    - name: List the files of VMs and volumes
+      ansible.builtin.command:
+        argv: [find, /var/lib/blixard, -type, f, (, -path, "*/vms/*", -o, -path, "*/volumes/*", )]
+      register: left
+      changed_when: false
+
+    - name: See that the volume alone is left
+      ansible.builtin.assert:
+        that: >-
+          left.stdout_lines | map('dirname') == (['/var/lib/blixard/volumes'] if inventory_hostname == 'node2' else [])
+        quiet: true

@@ -1,0 +1,41 @@
+---
+# VMs are made, changed while they run, stopped and deleted.
+#   PATH=$PWD/.venv/bin:$PATH molecule test -s vm_lifecycle
+prerun: false
+ansible:
+  env:
+    BLIXARD_LAB: molecule-vm-lifecycle
+    LAB_OPTIONS: --release trixie
+    BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
+    PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_PIPELINING: "true"
+  cfg:
+    defaults:
+      collections_path: ${MOLECULE_PROJECT_DIRECTORY}
+      stdout_callback: blixard.core.brief
+    inventory:
+      unparsed_warning: false
+  executor:
+    args:
+      ansible_playbook:
+        - --inventory=${MOLECULE_PROJECT_DIRECTORY}/inventories/lab
+        - --inventory=${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/inventory
+  playbooks:
+    create: ../shared/create.yml
+    prepare: ../shared/prepare.yml
+    side_effect: change.yml
+    destroy: ../shared/destroy.yml
+scenario:
+  test_sequence:
+    - destroy
+    - create
+    - prepare
+    - converge
+    - idempotence
+    - verify
+    - side_effect
+    - verify changed.yml
+    - side_effect delete.yml
+    - verify deleted.yml
+    - destroy

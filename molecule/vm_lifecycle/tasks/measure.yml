@@ -1,0 +1,13 @@
+---
+- name: Ask libvirt about web1
+  ansible.builtin.command:
+    argv: [virsh, --connect, qemu:///system, domstats, web1, --vcpu, --balloon, --block]
+  register: statistics
+  changed_when: false
+
+- name: See that it has what was asked for
+  ansible.builtin.assert:
+    that: >-
+      expected | difference(statistics.stdout.split() | map('regex_replace', '^block.[0-9]+.', '')) | length == 0
+    fail_msg: "{{ expected }} is not in {{ statistics.stdout }}"
+    quiet: true
