@@ -200,3 +200,173 @@ releases:
       name: blixard_operation_info
       namespace: ''
     release_date: '2026-12-23'
+  0.9.0:
+    changes:
+      bugfixes:
+      - blixard inventory plugin - ``ca_file`` and a cache directory are relative
+        to the inventory file.
+      - blixard inventory plugin - the cache is no longer used after the endpoint,
+        token or filters have changed.
+      - blixard_image - an HTML page, an archive or an encrypted volume is no longer
+        taken for a raw disk.
+      - blixard_image - the error for a missing ``path`` names the machine that was
+        searched.
+      - blixard_vm - a task that detaches a volume waits until the volume is free.
+      - blixard_vm - an unquoted MAC address of digits that begins with 60 or more
+        is no longer taken for another one.
+      - blixard_vm, blixard_policy - a byte order mark before ``user_data``, ``network_config``
+        or ``text`` is dropped.
+      - blixard_vm, blixard_vms - ``state=stopped`` is recorded, and reported as a
+        change once, where the guest went off by itself.
+      - modules - an unknown option is reported as an unsupported parameter.
+      - node role - a relative ``blixard_wheel`` or ``blixard_wheelhouse`` is also
+        looked for in the current directory. Playbooks that were run by name did not
+        find it there.
+      minor_changes:
+      - Add ``extensions/audit/event_query.yml`` for indirect node counting in AWX.
+      - Add the event source ``blixard.core.events`` and the rulebook ``blixard.core.drain_failed_disk``.
+      - The collection declares what an execution environment needs for it, which
+        is an SSH client.
+      - The documentation has guides for a first cluster, routine work and a lost
+        host.
+      - The playbook ``blixard.core.restore_etcd`` puts that etcd back to a backup.
+      - The playbooks ``blixard.core.bootstrap``, ``blixard.core.image_rollout`` and
+        ``blixard.core.remove_node`` run by name, without a checkout.
+      - blixard inventory plugin - ``guest_connection`` has VMs reached through their
+        guest agent.
+      - blixard inventory plugin - ``include`` adds the cluster's nodes as hosts,
+        in the group ``blixard``.
+      - blixard inventory plugin - an expired cache is used while the cluster does
+        not answer (``cache_stale_timeout``).
+      - blixard inventory plugin - options may be templates, and an unknown option
+        gets a warning.
+      - blixard_image - ``checksum`` takes a SHA-256 or SHA-512, a line or a file
+        of ``SHA256SUMS``, or the address of one.
+      - blixard_image - ``controller_path`` uploads a file from the controller, also
+        in a play on the nodes.
+      - blixard_image - ``url_username``, ``url_password`` and ``url_headers`` log
+        in to the server of ``url``.
+      - blixard_image - an interrupted upload or download goes on in the next run.
+      - blixard_image - takes disks as they are published, compressed, in tar, zip
+        or OVA, and as vmdk, vdi, vhd or vhdx.
+      - blixard_vm - ``wait_for`` accepts ``detached``.
+      - blixard_vm - check mode returns the planned ``vm`` and ``node`` of a new VM.
+      - blixard_vm, blixard_vms - ``clone_of`` takes a VM that runs or has volumes
+        or snapshots, and ``from_snapshot`` names one of these.
+      - blixard_vm, blixard_vms - ``forwards`` of an interface on network ``nat``
+        lead ports of the host to the guest.
+      - blixard_vm, blixard_vms - ``os``, ``disk_bus``, ``nic_model``, ``clock``,
+        ``tpm``, ``secure_boot``, ``hyperv`` and ``drivers`` give a VM the hardware
+        that Windows needs.
+      - blixard_vm, blixard_vms - ``ssh_keys``, ``password`` and ``packages`` write
+        the user-data for them. The password is hashed on the controller.
+      - cluster role - the entry point ``remove`` empties a node and removes it from
+        the cluster.
+      - cluster role - the entry point ``remove`` takes the node's member out of that
+        etcd.
+      - modules - ``msg`` names the option instead of the API's field. ``error.field``
+        is unchanged.
+      - modules - ``wait_timeout`` and the other options that count seconds take a
+        duration such as ``1h 30m``.
+      - modules - a value that has kept typographic quotes is warned of.
+      - modules - an empty string counts as not set. The notes of each module list
+        the exceptions.
+      - modules - sizes may be written ``2G`` or ``2Gi``, MAC addresses with capitals
+        or hyphens, and endpoints as ``HTTPS://``, ``unix:/PATH`` or with an IPv6
+        address without brackets.
+      - 'node role - ``blixard_consensus: etcd`` sets up Debian''s etcd by the new
+        role ``blixard.core.etcd``, with TLS, compaction and backups.'
+      - node role - installs ``swtpm`` and ``swtpm-tools``, for VMs with a TPM.
+      - node role - it refuses to give a host another engine than the one that has
+        its log.
+      - rolling_migration role - a host with a member of that etcd is taken only when
+        etcd can do without it.
+      release_summary: Modules for all that playbooks do with a cluster, a connection
+        through the guest agent, an event source, playbooks by name, and images and
+        values as people have them.
+    fragments:
+    - copies.yml
+    - etcd.yml
+    - hardware.yml
+    - modules.yml
+    - playbooks-and-guides.yml
+    - plugins.yml
+    - published-images.yml
+    - summary.yml
+    - values.yml
+    modules:
+    - description: Read and verify the audit log of a Blixard cluster
+      name: blixard_audit_info
+      namespace: ''
+    - description: Manage the settings of a Blixard cluster
+      name: blixard_cluster
+      namespace: ''
+    - description: Write the state of a Blixard cluster to a file
+      name: blixard_cluster_backup
+      namespace: ''
+    - description: Show the status and settings of a Blixard cluster
+      name: blixard_cluster_info
+      namespace: ''
+    - description: List the libvirt domains that a Blixard node could adopt
+      name: blixard_domain_info
+      namespace: ''
+    - description: Write an image of a Blixard cluster to a file
+      name: blixard_image_export
+      namespace: ''
+    - description: Set the role of a node in a Blixard cluster, or remove it
+      name: blixard_member
+      namespace: ''
+    - description: List the networks of a Blixard cluster
+      name: blixard_network_info
+      namespace: ''
+    - description: Cancel or resolve an operation of a Blixard cluster
+      name: blixard_operation
+      namespace: ''
+    - description: Wait for an operation of a Blixard cluster to complete
+      name: blixard_operation_wait
+      namespace: ''
+    - description: Manage an access policy of a Blixard cluster
+      name: blixard_policy
+      namespace: ''
+    - description: Manage a tenant's quota in a Blixard cluster
+      name: blixard_quota
+      namespace: ''
+    - description: Manage an API token of a Blixard cluster
+      name: blixard_token
+      namespace: ''
+    - description: Make a virtual machine of a libvirt domain in a Blixard cluster
+      name: blixard_vm_adopt
+      namespace: ''
+    - description: Copy a file to or from a virtual machine of a Blixard cluster
+      name: blixard_vm_copy
+      namespace: ''
+    - description: Run a program in a virtual machine of a Blixard cluster
+      name: blixard_vm_exec
+      namespace: ''
+    - description: Write a virtual machine of a Blixard cluster to an archive
+      name: blixard_vm_export
+      namespace: ''
+    - description: Make a virtual machine of an archive in a Blixard cluster
+      name: blixard_vm_import
+      namespace: ''
+    - description: Manage a set of virtual machines of a Blixard cluster
+      name: blixard_vms
+      namespace: ''
+    - description: List the volumes of a Blixard cluster
+      name: blixard_volume_info
+      namespace: ''
+    objects:
+      role:
+      - description: Set up Debian's etcd for the log of a Blixard cluster
+        name: etcd
+        namespace: null
+    plugins:
+      connection:
+      - description: Run tasks in a Blixard VM through its guest agent
+        name: guest
+        namespace: null
+      lookup:
+      - description: Read VMs, nodes, images and volumes of a Blixard cluster
+        name: blixard
+        namespace: null
+    release_date: '2026-12-25'
