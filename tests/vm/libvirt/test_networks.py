@@ -71,7 +71,7 @@ def test_the_network_fits_libvirts_schema_and_bears_its_owner(owner: str):
     assert root.find("ip").attrib == {"address": "10.217.9.9", "prefix": "29"}
     assert root.find("ip/dhcp/range").attrib == {"start": "10.217.9.10", "end": "10.217.9.14"}
     assert root.find("mac").attrib == {"address": "02:62:0a:d9:09:09"}, "as on other hosts"
-    assert read_network("<network><name>default</name></network>") == (None, "", "", {})
+    assert read_network("<network><name>default</name></network>") == (None, "", "", {}, "")
 
 
 async def test_nat_is_made_when_a_guest_needs_it_and_is_not_libvirts_to_keep(host: LibvirtHost):
