@@ -43,7 +43,7 @@ once_more() {
     mapfile -t tests < <("$venv/bin/python" -c 'import json, sys; print(*json.load(open(sys.argv[1])), sep="\n")' "$memory/v/cache/lastfailed")
     failed=${#tests[@]}
     if [ "$failed" -gt "$UNSTEADY_MAX" ]; then return; fi
-    leg "again, alone: $failed of $name" "$venv/bin/pytest" -o "cache_dir=$memory" --long --last-failed --last-failed-no-failures none -v
+    leg "again, alone: $failed of $name" "$venv/bin/pytest" -o "cache_dir=$memory" -m 'long or not long' --last-failed --last-failed-no-failures none -v
     if [ "$LEG_STATUS" -ne 0 ]; then return; fi
     UNSTEADY+=("${tests[@]}")
     for index in "${!LEGS[@]}"; do

@@ -36,6 +36,8 @@ def test_settings_of_every_kind_arrive(tmp_path: Path) -> None:
             "--connection=local",
             "--module-name=ansible.builtin.template",
             f"--args=src={source} dest={written}",
+            f"--extra-vars=@{ROLES}/node/defaults/main.yml",
+            f"--extra-vars=@{ROLES}/node/vars/main.yml",
             f"--extra-vars=@{variables}",
         ],
         env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},

@@ -51,6 +51,6 @@ def test_without_a_lab_they_say_how_to_get_one() -> None:
         assert "there is no lab here by the name there-is-none" in done.stderr
         assert "scripts/lab --name there-is-none up" in done.stderr
     nobody = run("inventories/lab", "--list")
-    assert (nobody.returncode, nobody.stdout) == (0, "{}\n")
+    assert (nobody.returncode, nobody.stdout) == (0, '{"_meta": {"hostvars": {}}}\n')
     assert "there is no lab by the name there-is-none" in nobody.stderr
     assert run("scripts/lab", "down").stdout == "nothing to remove\n"
