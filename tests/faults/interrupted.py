@@ -72,7 +72,8 @@ async def _run_and_cut(here: Dual, kind: TransportKind) -> tuple[int, int]:
     for name, whole in ended.items():
         count = runs[f"/{name}/sh"]
         require(count == 1 if whole else count <= 1, f"{name} was run {count} times: {whole=}")
-    last = list(ended.values())[-1]
+    # A new one: on a busy machine, even the last of those may have left before the cut was noticed.
+    last = await _run(client, here.new_name(), "echo done")
     require(last, "with one transport dead, calls do not go over the other")
     return sum(ended.values()), len(ended) - sum(ended.values()) + 1
 

@@ -72,7 +72,8 @@ class UdpRelay:
 
     def close(self) -> None:
         """Listen no more: whoever sends anything is told that nobody has the port."""
-        self._front.close()
+        if not self._front.closed:
+            self._front.close()
         self.move()
 
     def move(self) -> None:
