@@ -25,6 +25,8 @@ from tests.collection.test_rolling_live import Cluster
 PLUGINS = ROOT / "ansible_collections/blixard/core/plugins"
 FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
 DISK = b"\1" * 2**20
+SHA256 = hashlib.sha256(DISK).hexdigest()
+IMAGES = ("tiny-debian", "desktop", "drivers", "debian", "empty", "virtio-win", "windows-11:24h2")
 MAKE_THEIR_VMS = {"blixard_vm", "blixard_vms"}
 
 
@@ -72,8 +74,11 @@ def furnish(task: Task, module: str, directory: Path) -> None:
     (directory / "images").mkdir()
     for name in ("images/tiny-debian.qcow2", "debian-13.1.qcow2"):
         (directory / name).write_bytes(DISK)
-    for name in ("tiny-debian", "desktop", "drivers", "debian"):
-        task("image", name=name, tenant="shared", path=str(directory / "debian-13.1.qcow2"))
+    (directory / "SHA256SUMS").write_text(f"{SHA256}  appliance-7.2.ova\n")
+    share = partial(task, "image", tenant="shared", path=str(directory / "debian-13.1.qcow2"))
+    for image in IMAGES:
+        name, _, version = image.partition(":")
+        share(name=name, version=version or "1")
     vm = partial(task, "vm", image="tiny-debian:1", memory=128, node="node1")
     vm(name="db1", state="stopped")
     if module == "blixard_vm_import":
@@ -93,10 +98,10 @@ async def test_the_examples_run(
     cluster.backend("node1").foreigners.append(
         ForeignDomain(name="old", vcpus=1, memory_mib=64, disk_path=f"{tmp_path}/debian-13.1.qcow2")
     )
-    text = re.sub(r"https?://[^/\s]+", vendor, examples(file))
-    text = re.sub(r"\b[0-9a-f]{64}\b", hashlib.sha256(DISK).hexdigest(), text)
+    text = re.sub(r"https://\S+SUMS", SHA256, examples(file))  # lists come over https alone
+    text = re.sub(r"https?://[^/\s]+", vendor, text)
     text = text.replace("/var/lib/blixard/import", str(tmp_path))
     text = re.sub(r"wait_for_console: .*", "wait_for: [agent]", text)  # fake guests run no scripts
     tasks = yaml.safe_load(text)
-    done = await asyncio.to_thread(play, tasks, BLIXARD_ENDPOINT=endpoint)
+    done = await asyncio.to_thread(play, tasks, "-evendor_password=x", BLIXARD_ENDPOINT=endpoint)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr

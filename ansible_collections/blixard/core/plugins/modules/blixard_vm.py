@@ -454,7 +454,7 @@ EXAMPLES = r"""
 
 - name: Install Windows 11 on an empty disk, with a second disc that has drivers
   blixard.core.blixard_vm:
-    name: desk1
+    name: win1
     image: empty
     disk: 64GiB
     os: windows-11
