@@ -23,7 +23,7 @@ from blixard.model.stored_spec import stored, stored_spec
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 11
+FEATURE_LEVEL = 12
 """The newest command level this version knows. Rules of a level never change."""
 MEMBERS_LEVEL = 3
 """The command level from which the state knows who belongs to the cluster, and its own level."""
