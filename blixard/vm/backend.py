@@ -20,6 +20,7 @@ from blixard.model.platform import GuestCpu
 from blixard.model.vm import USER_NETWORK, Firmware, Graphics
 from blixard.vm.adopting import Adopting
 from blixard.vm.agent import GuestAgents
+from blixard.vm.checkpoints import Checkpoints
 from blixard.vm.display import Displays
 from blixard.vm.migrating import Migrating
 from blixard.vm.original import Original
@@ -279,7 +280,9 @@ class ConsoleStream(Protocol):
         ...
 
 
-class Backend(GuestAgents, Displays, SnapshotBackend, Volumes, Adopting, Migrating, Protocol):
+class Backend(
+    GuestAgents, Displays, SnapshotBackend, Volumes, Adopting, Migrating, Checkpoints, Protocol
+):
     """Runs guests on one host.
 
     Each call may be repeated, calls for one domain are carried out one after the other, and a

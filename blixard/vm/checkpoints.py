@@ -8,7 +8,6 @@ what has changed since, and is whole as of the checkpoint at which it owes nothi
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -29,6 +28,18 @@ class Extent(NamedTuple):
     offset: int
     length: int
     zero: bool = False
+
+
+class Signal(Protocol):
+    """What a reader sees of an ``asyncio.Event``, which pure modules may not import."""
+
+    def is_set(self) -> bool:
+        """Whether it has come."""
+        ...
+
+    async def wait(self) -> bool:
+        """Until it has come."""
+        ...
 
 
 class DiskReader(Protocol):
@@ -90,7 +101,7 @@ class Reading(Protocol):
         ...
 
     @property
-    def wanted(self) -> asyncio.Event:
+    def wanted(self) -> Signal:
         """Set when it is time to give way. A reading that does not end soon after is ended."""
         ...
 

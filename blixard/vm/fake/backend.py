@@ -14,6 +14,7 @@ from blixard.vm.backend import ON, Domain, DomainState, Event
 from blixard.vm.check import check_directory, check_domain, check_name, check_names, check_uuid
 from blixard.vm.events import EventQueue
 from blixard.vm.fake import volumes as fake_volumes
+from blixard.vm.fake.checkpoints import FakeCheckpoints
 from blixard.vm.fake.clones import FakeClones
 from blixard.vm.fake.disks import FakeDisks
 from blixard.vm.fake.guests import FakeGuests
@@ -28,7 +29,9 @@ from blixard.vm.fake.update import changed_live, holding_on, not_let_go
 from blixard.vm.storage import prepared_storage, remove_storage
 
 
-class FakeBackend(FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, FakeMigration):
+class FakeBackend(
+    FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, FakeMigration, FakeCheckpoints
+):
     """Domains kept as files under ``root``, which one open backend at a time may use.
 
     Its arguments are those of FakeDomains.
@@ -45,6 +48,7 @@ class FakeBackend(FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, F
 
     async def close(self) -> None:
         self._opened = False
+        await self.turns.end_all("the backend was closed")
         for uuid in (*self._consoles, *(uuid for uuid, _ in self._displays)):
             self._end_console(uuid)
         for guest in self._guests:
@@ -101,6 +105,8 @@ class FakeBackend(FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, F
         if record.state in ON and record.booted is not None:
             check_bridges(domain.nics, self._networks, self.faults.has_bridge)
             balloon = self._has_balloon(domain.uuid)
+            if record.booted.disks != domain.disks:
+                await self.turns.end(domain.uuid, "a volume is plugged in or out")
             before = resized(record.booted, domain, has_balloon=balloon)
             booted, held = changed_live(before, domain), holding_on(before, domain)
             keeps = len(held.disks) > len(booted.disks) and self.faults.keeps_disks(domain.uuid)
@@ -132,6 +138,7 @@ class FakeBackend(FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, F
         if record is not None:
             if record.domain.directory != directory:
                 raise _other_directory(record.domain, directory)
+            await self.turns.end(uuid, "the domain is removed")
             await asyncio.to_thread(self._snapshot_files.remove_all, uuid)
             await asyncio.to_thread(self._store.remove, uuid)
             del self._records[uuid]

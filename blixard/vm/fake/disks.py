@@ -115,6 +115,7 @@ class FakeDisks(FakeDomains):
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
         record = self._record(uuid)
         if record.disk_bytes < size_bytes:
+            await self.turns.end(uuid, "a disk grows")
             overlay = msgspec.structs.replace(record.domain.overlay, size_bytes=size_bytes)
             await asyncio.to_thread(write_placeholder, overlay)
             await self._save(msgspec.structs.replace(record, disk_bytes=size_bytes))

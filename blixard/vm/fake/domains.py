@@ -24,6 +24,7 @@ from blixard.vm.fake.store import FakeStore, Record
 from blixard.vm.migrating import Pace
 from blixard.vm.network_table import BUILT_IN_ALONE, NetworkTable
 from blixard.vm.serial import SerialWork
+from blixard.vm.turns import Turns
 
 MACHINE = "pc-q35-7.2"
 FACTS = HostFacts(
@@ -68,6 +69,7 @@ class FakeDomains:
         self._records: dict[str, Record] = {}
         self._events = EventQueue()
         self._serial = SerialWork()
+        self.turns = Turns()
         self._naming = asyncio.Lock()  # two new domains must not take one name at once
         self._guests: set[asyncio.Task[None]] = set()
         self._consoles: dict[str, FakeConsole] = {}

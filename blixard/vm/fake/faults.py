@@ -40,6 +40,7 @@ class Faults(msgspec.Struct, kw_only=True):
     :param leaves: asked with the uuid of a guest that could not be sent to another host. RUNNING:
         it goes on here, as with libvirt; PAUSED: it stands still, as where libvirtd was killed;
         FAILED: its process was killed.
+    :param loses_checkpoints: asked with a uuid at each checkpoint; True: the earlier ones are gone.
     """
 
     failure: Callable[[str, str], BlixardError | None] = _no_failure
@@ -49,3 +50,4 @@ class Faults(msgspec.Struct, kw_only=True):
     ignores_balloon: Callable[[str], bool] = _no_guest
     keeps_disks: Callable[[str], bool] = _no_guest
     leaves: Callable[[str], DomainState] = _running
+    loses_checkpoints: Callable[[str], bool] = _no_guest

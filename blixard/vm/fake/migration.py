@@ -132,6 +132,7 @@ class FakeMigration(FakeDomains):
             raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is off")
         expected = target._expected[uuid]
         try:
+            await self.turns.end(uuid, "the guest moves to another host")
             for stage in (Stage.STARTING, Stage.DISKS, Stage.MEMORY):
                 told(Sent(stage=stage, bytes_total=record.disk_bytes, bytes_per_second=RATE))
                 await asyncio.sleep(self._stage_seconds)
@@ -176,7 +177,7 @@ class FakeMigration(FakeDomains):
         """What the hypervisor does by itself with a guest that it could not send."""
         record, state = self._record(uuid), self.faults.leaves(uuid)
         if state is DomainState.FAILED:
-            await self._save(replace(record, state=state, reason="crashed"))
+            await self._save(replace(record, state=state, reason="crashed", checkpoints={}))
         elif record.reason == ON_ITS_WAY and state is DomainState.RUNNING:
             await self._save(replace(record, state=state, reason=""))
 
@@ -188,8 +189,7 @@ class FakeMigration(FakeDomains):
         del self._expected[domain.uuid]
         booted = record.booted or record.domain
         here = replace(domain, vcpus=booted.vcpus, memory_mib=booted.memory_mib)
-        source, copy = Path(record.domain.overlay.path), Path(domain.overlay.path)
-        await asyncio.to_thread(_copy_written, source, copy)
+        await asyncio.to_thread(_copy_disks, record.domain, domain)
         await self._save(
             replace(
                 record,
@@ -208,6 +208,7 @@ class FakeMigration(FakeDomains):
             record = self._record(uuid)
             if record.state in ON:
                 raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is on")
+            await self.turns.end(uuid, "the domain moves to another host")
             total = record.disk_bytes
             told(Sent(stage=Stage.DISKS, bytes_done=0, bytes_total=total))
             await asyncio.sleep(0)
@@ -227,8 +228,7 @@ class FakeMigration(FakeDomains):
 
     async def _take_in(self, record: Record, snapshots: Mapping[str, Kept]) -> None:
         domain = self._expected.pop(record.domain.uuid)
-        source, copy = Path(record.domain.overlay.path), Path(domain.overlay.path)
-        await asyncio.to_thread(_copy_written, source, copy)
+        await asyncio.to_thread(_copy_disks, record.domain, domain)
         for kept in snapshots.values():
             here = settled(kept, domain)
             await asyncio.to_thread(self._snapshot_files.save, domain.uuid, here)
@@ -273,6 +273,14 @@ def settled(kept: Kept, here: Domain) -> Kept:
 
 async def _wait(task: asyncio.Task[bool]) -> None:
     await asyncio.wait({task})
+
+
+def _copy_disks(there: Domain, here: Domain) -> None:
+    _copy_written(Path(there.overlay.path), Path(here.overlay.path))
+    sources = {disk.name: Path(disk.path) for disk in there.disks}
+    for disk in here.disks:
+        if (source := sources.get(disk.name)) is not None and source.exists():
+            Path(disk.path).write_bytes(source.read_bytes())
 
 
 def _copy_written(source: Path, copy: Path) -> None:

@@ -41,7 +41,9 @@ def is_placeholder(overlay: Overlay) -> bool:
 def write_placeholder(overlay: Overlay) -> None:
     text = f"fake overlay of {overlay.size_bytes} bytes on {overlay.base_path}\n"
     try:
-        write_private(Path(overlay.path), text.encode())
+        path = Path(overlay.path)
+        written = path.read_bytes().partition(b"\n")[2] if path.exists() else b""
+        write_private(path, text.encode() + written)
     except OSError as error:
         raise translate_os_error(error, f"writing {overlay.path}") from error
 

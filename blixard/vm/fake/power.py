@@ -54,6 +54,7 @@ class FakePower(FakeDomains):
         if record.state is DomainState.PAUSED:
             await self._resume(uuid)
         elif record.state not in ON:
+            await self.turns.end(uuid, "the guest is started")
             check_bridges(record.domain.nics, self._networks, self.faults.has_bridge)
             await asyncio.to_thread(fake_volumes.check_volumes, record.domain)
             await asyncio.to_thread(self._store.log_boot, record.domain)
@@ -118,5 +119,8 @@ class FakePower(FakeDomains):
     async def _switch_off(self, uuid: str, state: DomainState, reason: str) -> None:
         record = self._record(uuid)
         if record.state in ON:
+            await self.turns.end(uuid, "the guest went off")
+            if state is DomainState.FAILED:
+                record = msgspec.structs.replace(record, checkpoints={})
             await self._save(msgspec.structs.replace(record, state=state, reason=reason))
             self._end_console(uuid)

@@ -21,6 +21,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     :param boot_revision: the revision the current boot was made from.
     :param disk_bytes: size of the root disk; 0 in a record of an older version.
     :param reverting: the order that a revert is noted with.
+    :param checkpoints: by their names, how far each disk had been written, by its file's name.
     """
 
     domain: Domain
@@ -31,6 +32,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     disk_bytes: int = 0
     boot_revision: int = 0
     reverting: int = 0
+    checkpoints: dict[str, dict[str, tuple[int, int]]] = {}
 
 
 class FakeStore:

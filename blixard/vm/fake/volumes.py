@@ -66,4 +66,6 @@ def check_volumes(domain: Domain) -> None:
 
 
 def _write(path: Path, size_bytes: int) -> None:
-    write_private(path, f"fake volume of {size_bytes} bytes\n".encode())
+    line, _, written = (path.read_bytes() if path.exists() else b"").partition(b"\n")
+    kept = written if line.startswith(b"fake ") else b""
+    write_private(path, f"fake volume of {size_bytes} bytes\n".encode() + kept)

@@ -1,0 +1,157 @@
+"""Checkpoints of the fake backend; blixard.vm.fake.content says what its disks hold."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.model.boot_state import BootState
+from blixard.vm import boot_state
+from blixard.vm.backend import ON, Domain, DomainState, Overlay
+from blixard.vm.check import check_path, check_size, check_uuid
+from blixard.vm.checkpoints import DiskWriter, Reading
+from blixard.vm.fake import content
+from blixard.vm.fake import volumes as fake_volumes
+from blixard.vm.fake.content import Content, Mark
+from blixard.vm.fake.domains import FakeDomains
+from blixard.vm.fake.overlay import is_placeholder, placeholder_bytes, write_placeholder
+from blixard.vm.fake.store import Record
+from blixard.vm.files import make_directory
+from blixard.vm.layout import VmFiles
+from blixard.vm.readings import Taken, chain_of, check_chain, check_part, new_checkpoint
+from blixard.vm.turns import Turn
+
+
+class _Reader:
+    def __init__(self, disk: Content, since: Mark | None, check: Callable[[], None]) -> None:
+        self._disk = disk
+        self._check = check
+        self.size_bytes = disk.size_bytes
+        self.incremental = since is not None and disk.follows(since)
+        self.extents = disk.written(since if self.incremental else None)
+
+    async def read(self, offset: int, length: int) -> bytes:
+        check_part(offset, length, self.size_bytes)
+        self._check()
+        return await asyncio.to_thread(self._disk.read, offset, length)
+
+
+class _Writer:
+    def __init__(self, path: str, size_bytes: int, check: Callable[[], None]) -> None:
+        self._path = path
+        self._size_bytes = size_bytes
+        self._check = check
+
+    async def write(self, offset: int, data: bytes | memoryview) -> None:
+        check_part(offset, len(data), self._size_bytes)
+        self._check()
+        await asyncio.to_thread(content.write, self._path, offset, data)
+
+    async def zero(self, offset: int, length: int) -> None:
+        check_part(offset, length, self._size_bytes, most=self._size_bytes)
+        self._check()
+        await asyncio.to_thread(content.zero, self._path, offset, length)
+
+
+class FakeCheckpoints(FakeDomains):
+    """A part of FakeBackend. Faults are also asked for as ``checkpoint:read`` and, with the path
+    for a uuid, as ``write_disk:write`` and ``write_disk:close``.
+    """
+
+    @asynccontextmanager
+    async def checkpoint(self, uuid: str, *, chain: str, since: str = "") -> AsyncIterator[Reading]:
+        check_chain(chain)
+        self._enter("checkpoint", check_uuid(uuid))
+        async with self.turns.take(uuid) as turn:
+            yield await self._serial.run(uuid, self._take(uuid, chain, since, turn))
+
+    async def chains(self, uuid: str) -> frozenset[str]:
+        self._enter("chains", check_uuid(uuid))
+        return frozenset(map(chain_of, self._record(uuid).checkpoints))
+
+    async def end_chain(self, uuid: str, chain: str) -> None:
+        check_chain(chain)
+        self._enter("end_chain", check_uuid(uuid))
+        async with self.turns.take(uuid):
+            await self._serial.run(uuid, self._end_chain(uuid, chain))
+
+    @asynccontextmanager
+    async def write_disk(
+        self, path: str, size_bytes: int, *, base: Overlay | None = None
+    ) -> AsyncIterator[DiskWriter]:
+        check_path("path", path)
+        check_size("size_bytes", size_bytes)
+        self._enter("write_disk", path)
+        size = await asyncio.to_thread(_opened, Path(path), size_bytes, base)
+        yield _Writer(path, size, partial(self._inject, "write_disk:write", path))
+        self._inject("write_disk:close", path)
+
+    async def _take(self, uuid: str, chain: str, since: str, turn: Turn) -> Reading:
+        record = self._record(uuid)
+        domain = (record.state in ON and record.booted) or record.domain
+        paths = [domain.overlay.path, *(disk.path for disk in domain.disks)]
+        disks = await asyncio.to_thread(lambda: {path: Content(path) for path in paths})
+        known = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints
+        marks = known.get(since, {}) if chain_of(since) == chain else {}
+        name = new_checkpoint(chain)
+        kept = {one: of for one, of in known.items() if chain_of(one) != chain or one == since}
+        kept[name] = {Path(path).name: (*disk.mark,) for path, disk in disks.items()}
+        await self._keep(replace(record, checkpoints=kept))
+
+        def check() -> None:
+            turn.check()
+            self._inject("checkpoint:read", uuid)
+
+        def reader(path: str) -> _Reader:
+            mark = marks.get(Path(path).name)
+            return _Reader(disks[path], None if mark is None else Mark(*mark), check)
+
+        has_agent = record.state is DomainState.RUNNING and not self.faults.lacks_agent(uuid)
+        state = await asyncio.to_thread(_boot_state, domain)
+        self.turns.begin(uuid, turn)
+        return Taken(
+            checkpoint=name,
+            quiesced=has_agent or record.state not in ON,
+            root=reader(paths[0]),
+            volumes={path: reader(path) for path in paths[1:]},
+            boot_state=state,
+            wanted=turn.wanted,
+        )
+
+    async def _end_chain(self, uuid: str, chain: str) -> None:
+        record = self._record(uuid)
+        kept = {one: of for one, of in record.checkpoints.items() if chain_of(one) != chain}
+        await self._keep(replace(record, checkpoints=kept))
+
+    async def _keep(self, record: Record) -> None:
+        """Without an event: nothing that can be observed has changed."""
+        await asyncio.to_thread(self._store.save, record)
+        self._records[record.domain.uuid] = record
+
+
+def _boot_state(domain: Domain) -> BootState:
+    files = VmFiles(Path(domain.directory))
+    return BootState(
+        variables=boot_state.read(files.variables(secure_boot=domain.secure_boot)),
+        tpm=boot_state.read(files.tpm_state),
+    )
+
+
+def _opened(path: Path, size_bytes: int, base: Overlay | None) -> int:
+    """Make or grow the file, and say how long the disk is."""
+    if base is None:
+        fake_volumes.create_volume(path, size_bytes)
+        fake_volumes.grow_volume(path, size_bytes)
+    else:
+        make_directory(path.parent)
+        had = placeholder_bytes(path) if path.exists() else 0
+        overlay = replace(base, path=str(path), size_bytes=max(had, size_bytes))
+        if not is_placeholder(overlay) or had < size_bytes:
+            write_placeholder(overlay)
+    content.drop_torn(path)
+    return Content(path).size_bytes

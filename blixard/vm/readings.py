@@ -1,0 +1,56 @@
+"""What the backends share of checkpoints: their names, and the checks of what is asked."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+from collections.abc import Mapping
+
+import msgspec
+
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, Code
+from blixard.vm.checkpoints import READ_BYTES_MAX, DiskReader
+
+_CHAIN = re.compile(r"[a-z0-9-]{1,40}")
+_CHECKPOINT = re.compile(r"([a-z0-9-]{1,40})\.[0-9a-f]{24}")
+
+
+class Taken(msgspec.Struct, frozen=True, kw_only=True):
+    """See blixard.vm.checkpoints.Reading."""
+
+    checkpoint: str
+    quiesced: bool
+    root: DiskReader
+    volumes: Mapping[str, DiskReader]
+    boot_state: BootState
+    wanted: asyncio.Event
+
+
+def check_chain(chain: str) -> str:
+    """Raises INVALID_ARGUMENT for what is not the name of a chain."""
+    if not _CHAIN.fullmatch(chain):
+        message = f"{chain!r} is no name of a chain: use 1 to 40 of a-z, 0-9 and -"
+        raise BlixardError(Code.INVALID_ARGUMENT, message, field="chain")
+    return chain
+
+
+def check_part(offset: int, length: int, size_bytes: int, most: int = READ_BYTES_MAX) -> None:
+    """Raises INVALID_ARGUMENT for a part that is too long, or not in a disk of this size."""
+    if offset < 0 or not 0 <= length <= most or offset + length > size_bytes:
+        message = (
+            f"{length} bytes at {offset} are not in a disk of {size_bytes}, or more than {most}"
+        )
+        raise BlixardError(Code.INVALID_ARGUMENT, message, field="length")
+
+
+def new_checkpoint(chain: str) -> str:
+    """A name that no other checkpoint has."""
+    return f"{chain}.{secrets.token_hex(12)}"
+
+
+def chain_of(checkpoint: str) -> str:
+    """The chain that a checkpoint is of; '' for a name that is not from here."""
+    found = _CHECKPOINT.fullmatch(checkpoint)
+    return found[1] if found else ""
