@@ -68,6 +68,7 @@ from blixard.services.core import Ask, Certificates, Core, Moves
 from blixard.services.image_copies import whole_on
 from blixard.services.image_health import ImageHealth
 from blixard.services.pipeline import Pipeline
+from blixard.standby.store import StandbyStore
 from blixard.state.cluster import ClusterState
 from blixard.vm.backend import Backend
 from blixard.vm.layout import Layout
@@ -375,6 +376,7 @@ class Node:
             backend=backend,
             volumes=VolumeFiles(backend, self._layout.volume),
             permits=self._permits(),
+            standbys=StandbyStore(self._layout, backend, self.images.path),
         )
 
     def _permits(self) -> PermitFiles:

@@ -19,6 +19,7 @@ from blixard.model.platform import Platform
 from blixard.model.record import ImageRecord, NodeRecord, TokenRecord, VmRecord, VmReport
 from blixard.model.secret import Sealed
 from blixard.model.snapshot import SnapshotRecord
+from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.stored_spec import stored, stored_spec
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.volume import VolumeRecord, VolumeReport
@@ -621,6 +622,8 @@ Body = (
     | UncordonNode
     | BeginPlan
     | AdvancePlan
+    | ReportStandbys
+    | LoseStandby
 )
 
 

@@ -11,6 +11,7 @@ from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import ImageFormat, Placing, SourceFile
 from blixard.model.secret import Sealed
 from blixard.model.snapshot import RevertOrder, SnapshotRecord
+from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import named
 from blixard.model.vm import BUILT_IN_NETWORKS, Power, PowerAction, VmSpec, VmState
 
@@ -94,6 +95,8 @@ class VmRecord(Value, frozen=True):
     has. `moving` is the operation that has the VM: until that is over, its node's worker does
     nothing to it. `home` is the node that it was put on by name, and returns to; UNSET where any
     node will do.
+
+    `standbys` are its copies on other nodes; UNSET where there are none.
     """
 
     name: str
@@ -129,6 +132,7 @@ class VmRecord(Value, frozen=True):
     moving: str | UnsetType = UNSET
     home: str | UnsetType = UNSET
     drivers_sha256: str | UnsetType = UNSET
+    standbys: tuple[StandbyRecord, ...] | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -183,6 +187,22 @@ class VmRecord(Value, frozen=True):
     def kept_snapshots(self) -> tuple[SnapshotRecord, ...]:
         """The snapshots, oldest first."""
         return () if isinstance(self.snapshots, UnsetType) else self.snapshots
+
+    @property
+    def kept_standbys(self) -> tuple[StandbyRecord, ...]:
+        """Its copies on other nodes, those that are not whole yet among them."""
+        return () if isinstance(self.standbys, UnsetType) else self.standbys
+
+    def standby_on(self, node: str) -> StandbyRecord | None:
+        """Its copy on that node."""
+        return next((one for one in self.kept_standbys if one.node == node), None)
+
+    @property
+    def rest(self) -> str:
+        """What stays the same as long as its guest is off and nobody changes it; else ''."""
+        if self.state not in {VmState.STOPPED, VmState.FAILED} or self.moving is not UNSET:
+            return ""
+        return f"{self.revision}.{self.since_ms}"
 
     @property
     def images(self) -> tuple[tuple[str, str], ...]:

@@ -11,6 +11,7 @@ from blixard.model.record import Outcome, VmRecord
 from blixard.reconcile.hands import Hands
 from blixard.reconcile.image_copies import ImageCopies
 from blixard.reconcile.volume_files import VolumeFiles
+from blixard.standby.store import StandbyStore
 from blixard.state.cluster import ClusterState
 from blixard.vm.backend import Backend
 from blixard.vm.layout import VmFiles
@@ -44,6 +45,7 @@ class Ports:
     backend: Backend
     volumes: VolumeFiles
     permits: PermitFiles
+    standbys: StandbyStore
     places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(PLACES))
     held: set[str] = field(default_factory=set)
     remarks: dict[str, str] = field(default_factory=dict)

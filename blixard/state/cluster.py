@@ -48,6 +48,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `vm_names`, `residents` (UUIDs of the VMs of each node), `macs` (see :mod:`blixard.state.macs`),
     `addresses` (see :mod:`blixard.state.addresses`), `clones` (UUID of a VM whose disk is not
     copied yet -> UUID of the VM it is copied from), `loads` (what guests take of each node),
+    `holdings` (UUIDs of the VMs of which each node keeps a standby copy),
     `fullness` (see :mod:`blixard.state.fullness`) and `groups` (see :mod:`blixard.state.groups`)
     are indexes, made anew from a snapshot; :mod:`blixard.state.vm_table` keeps them.
 
@@ -67,6 +68,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     vms: HashTrieMap[str, VmRecord] = HashTrieMap()
     vm_names: HashTrieMap[str, str] = HashTrieMap()
     residents: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
+    holdings: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     images: HashTrieMap[str, ImageRecord] = HashTrieMap()
     tokens: HashTrieMap[str, TokenRecord] = HashTrieMap()
     results: HashTrieMap[str, ResultRecord] = HashTrieMap()

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from blixard.model import command as c
+from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import (
     addresses,
     archives,
@@ -29,6 +30,7 @@ from blixard.state import (
     replicas,
     silence,
     snapshots,
+    standbys,
     tokens,
     vms,
     volumes,
@@ -136,4 +138,6 @@ COMMANDS: Mapping[type, Row] = {
     c.UncordonNode: Row(plans.uncordon, "node/{0.node}", words.uncordoned, level=c.PLACEMENT_LEVEL),
     c.BeginPlan: Row(plans.begin, words.planned, words.plan, level=c.PLACEMENT_LEVEL),
     c.AdvancePlan: Row(plans.advance, words.plan_step, words.plan_state, level=c.PLACEMENT_LEVEL),
+    ReportStandbys: Row(standbys.report, "", proposer=permits.its_node, level=PROTECT_LEVEL),
+    LoseStandby: Row(standbys.lose, "", proposer=standbys.its_holder, level=PROTECT_LEVEL),
 }

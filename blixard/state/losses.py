@@ -6,7 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.state import operations, vm_table
+from blixard.state import operations, standbys, vm_table
 from blixard.state.cluster import ClusterState
 from blixard.state.replicas import without_copy
 
@@ -38,6 +38,7 @@ def without(state: ClusterState, node: str) -> ClusterState:
         state = vm_table.filled(state, [vm for vm in state.vms.values() if vm.node != node])
     for vm in [vm for vm in state.vms.values() if vm.home == node]:
         state = vm_table.put(state, replace(vm, home=UNSET, revision=vm.revision + 1))
+    state = standbys.without_holder(state, node)
     started = {key: one for key, one in state.launches.items() if one.node != node}
     if len(started) != len(state.launches):
         state = replace(state, launches=HashTrieMap(started))

@@ -21,7 +21,7 @@ from blixard.model.operation import (
 )
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
-from blixard.state import addresses, affinity, cordons, permits, plans, vm_table
+from blixard.state import addresses, affinity, cordons, permits, plans, standbys, vm_table
 from blixard.state.clones import why_left_alone
 from blixard.state.cluster import ClusterState
 from blixard.state.operation_table import left_there, put, with_new
@@ -246,6 +246,7 @@ def _moved(state: ClusterState, one: OperationRecord) -> Step:
     for disk in vm.spec.disks:
         volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=one.target))
     moved = replace(vm, node=one.target, epoch=one.epoch + 1, revision=vm.revision + 1)
+    moved = standbys.without(moved, one.target)  # beside the disks themselves it saves nothing
     state = vm_table.put(replace(state, volumes=volumes), addresses.arrived(state, moved))
     return put(state, one), one.id
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.record import NodeRecord, VmRecord
-from blixard.state import address_index, fullness, groups, loads, macs, residents
+from blixard.state import address_index, fullness, groups, holdings, loads, macs, residents
 from blixard.state.cluster import ClusterState
 
 
@@ -31,6 +31,8 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         changed["vm_names"] = state.vm_names.remove(old.name).insert(vm.name, vm.uuid)
     if vm.node != old.node:
         changed["residents"] = residents.arrived(residents.left(state.residents, old), vm)
+    if vm.standbys is not old.standbys:
+        changed["holdings"] = holdings.moved(state.holdings, vm.uuid, old, vm)
     if vm.clone_of is UNSET and old.clone_of is not UNSET:
         changed["clones"] = state.clones.discard(vm.uuid)
     if vm.spec.nics is not old.spec.nics:
@@ -66,6 +68,7 @@ def _added(state: ClusterState, vm: VmRecord) -> ClusterState:
         vms=state.vms.insert(vm.uuid, vm),
         vm_names=state.vm_names.insert(vm.name, vm.uuid),
         residents=residents.arrived(state.residents, vm),
+        holdings=holdings.moved(state.holdings, vm.uuid, None, vm),
         macs=macs.moved(state.macs, vm.uuid, (), vm.spec.nics),
         addresses=address_index.moved(state.addresses, vm.uuid, (), vm.spec.nics),
         clones=clones if vm.clone_of is UNSET else clones.insert(vm.uuid, vm.clone_of),
@@ -81,6 +84,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
         vms=state.vms.remove(vm.uuid),
         vm_names=state.vm_names.remove(vm.name),
         residents=residents.left(state.residents, vm),
+        holdings=holdings.moved(state.holdings, vm.uuid, vm, None),
         macs=macs.moved(state.macs, vm.uuid, vm.spec.nics, ()),
         addresses=address_index.moved(state.addresses, vm.uuid, vm.spec.nics, ()),
         clones=state.clones.discard(vm.uuid),
@@ -98,6 +102,7 @@ def filled(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
         vms=HashTrieMap(table),
         vm_names=HashTrieMap({vm.name: vm.uuid for vm in table.values()}),
         residents=residents.index(table.values()),
+        holdings=holdings.index(table.values()),
         macs=macs.index(table.values()),
         addresses=address_index.index(table.values()),
         clones=HashTrieMap(

@@ -13,6 +13,8 @@
           tpm.state            the state that its TPM came with, until the hypervisor has it
       volumes/
         <uuid>.qcow2           a volume, which outlives the VMs that had it
+      standby/
+        <uuid>/                the copy of another node's VM, see standby.index
 
 """
 
@@ -43,6 +45,7 @@ class Layout:
     def __init__(self, data: Path) -> None:
         self.vms = data / "vms"
         self.volumes = data / "volumes"
+        self.standby = data / "standby"
 
     def vm(self, uuid: str) -> VmFiles:
         """The files of a VM."""

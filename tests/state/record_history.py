@@ -41,6 +41,7 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
 from blixard.model.record import Outcome, TokenRecord, VmReport
+from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmState, WaitCondition
 from blixard.model.volume import VolumeReport
 from blixard.reconcile.migration_loop import MigrationLoop
@@ -465,6 +466,25 @@ async def copies(node: InProcessNode) -> None:
         await node.propose(body, proposer)
 
 
+async def standbys(node: InProcessNode) -> None:
+    """Copies of a VM on other nodes: who may say what of them. The last goes with its holder."""
+    vm = node.state.vms_sorted()[0]
+    whole = StandbyRecord(node="n9", checkpoint="one", taken_at_ms=1, size_bytes=4096)
+    report = ReportStandbys(uuid=vm.uuid, epoch=vm.permit_epoch, standbys=(whole,))
+    lose = LoseStandby(uuid=vm.uuid, node="n9", checkpoint="one", error="it is gone")
+    for proposer, body in (
+        ("n9", report),
+        ("n1", replace(report, epoch=99)),
+        ("n1", replace(report, standbys=(whole, whole))),
+        ("n1", replace(report, standbys=(replace(whole, node="never"),))),
+        ("n1", report),
+        ("n1", lose),
+        ("n9", replace(lose, checkpoint="older")),
+        ("n9", lose),
+    ):
+        await node.propose(body, proposer)
+
+
 async def membership(node: InProcessNode) -> None:
     """Two hosts join and go again, one with what only it had; in between it tells of others'."""
     now_ms = node.state.clock_ms
@@ -475,6 +495,7 @@ async def membership(node: InProcessNode) -> None:
         await node.propose(c.PutNode(node=record), name)
     await strangers(node)
     await copies(node)
+    await standbys(node)
     volume = replace(node.state.volumes_sorted()[0], name="far", uuid="far", node="n9")
     volume = replace(volume, report=VolumeReport(), deleting=False)
     ten, four = node.state.members["n10"].id, node.state.members["n4"].id

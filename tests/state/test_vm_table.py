@@ -11,6 +11,7 @@ from blixard.model.image import ImageFormat
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.placement import PlacementSpec
 from blixard.model.record import NodeRecord, VmRecord, VmReport
+from blixard.model.standby import StandbyRecord
 from blixard.model.vm import NicSpec, Power, VmSpec, VmState
 from blixard.state import codec, vm_table
 from blixard.state.cluster import ClusterState
@@ -51,6 +52,7 @@ def vms(draw: st.DrawFn) -> VmRecord:
     return VmRecord(
         name=name,
         uuid=uuid,
+        standbys=tuple(StandbyRecord(node=node) for node in sorted(draw(st.sets(NODES)))) or UNSET,
         spec=VmSpec(
             name=name,
             vcpus=draw(st.integers(1, 3)),

@@ -42,6 +42,7 @@ from blixard.reconcile.plan_loop import PlanLoop, PlanPorts
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.scheduler.moves import Move, plan_move
+from blixard.standby.store import StandbyStore
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from blixard.vm.backend import DomainState
@@ -179,6 +180,7 @@ class Host:
             backend=self.backend,
             volumes=VolumeFiles(self.backend, self.layout.volume),
             permits=self.permits,
+            standbys=StandbyStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
         )
         moving = MigrationPorts(
             vms=ports,

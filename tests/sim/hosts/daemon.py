@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from blixard.model import requests as r
@@ -15,6 +16,7 @@ from blixard.reconcile.migration_loop import MigrationLoop
 from blixard.reconcile.migration_ports import MigrationPorts
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.volume_files import VolumeFiles
+from blixard.standby.store import StandbyStore
 from blixard.vm.backend import Backend
 from blixard.vm.migrating import Migrating
 from blixard.vm.permit_files import PermitFiles
@@ -56,6 +58,7 @@ class Daemon:
             backend=cast("Backend", backend),
             volumes=VolumeFiles(cast("Backend", backend), host.layout.volume),
             permits=permits,
+            standbys=StandbyStore(host.layout, cast("Backend", backend), Path),
         )
         moving = MigrationPorts(
             vms=self.ports,

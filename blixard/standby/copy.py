@@ -1,0 +1,220 @@
+"""The standby copy of one VM at its holder. Whatever is cut off, the last whole one is there."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model.errors import BlixardError, Code
+from blixard.model.sizes import format_bytes
+from blixard.standby import index as index_file
+from blixard.standby.disks import Disks, OpenDisks
+from blixard.standby.index import Arriving, Damaged, Delta, Index, Kept, Point
+from blixard.standby.pieces import DeltaWriter, Piece, read_piece
+from blixard.vm import extents
+from blixard.vm.checkpoints import Extent
+from blixard.vm.files import make_directory, write_private
+
+DELTAS_MAX = 8
+"""No more are ever kept, the one that arrives included."""
+MERGE_DELTAS = 4
+MERGE_BYTES = 256 << 20
+"""So many deltas, or so much in them, are merged. A recovery has no more than that to do."""
+SPARE_BYTES = 256 << 20
+"""What copies leave of a disk to the holder's own guests; of a small one, a fiftieth."""
+
+
+class Arrival:
+    """Takes the pieces of one checkpoint; made by `Copy.arrival`."""
+
+    def __init__(
+        self, point: Point, waiting: set[str], disks: OpenDisks, delta: DeltaWriter
+    ) -> None:
+        self._point = point
+        self._waiting = waiting
+        self._disks = disks
+        self._delta = delta
+        self.done: dict[str, list[Extent]] = {key: [] for key in point.disks}
+
+    async def put(self, piece: Piece, data: bytes | memoryview) -> None:
+        """Take a piece that was verified."""
+        kept = self._point.disks.get(piece.disk)
+        if kept is None or not all(
+            0 <= one.offset < one.offset + one.length <= kept.size_bytes for one in piece.extents
+        ):
+            raise BlixardError(Code.INVALID_ARGUMENT, "a piece lies outside of the VM's disks")
+        if piece.disk in self._waiting:
+            await in_thread(partial(self._delta.add, kept.file, piece, data))
+        else:
+            await self._disks.write(piece, data)
+        self.done[piece.disk] += piece.extents
+
+
+class Copy:
+    """For one user at a time; see `StandbyStore.opened`. Its methods may raise OSError."""
+
+    def __init__(self, disks: Disks) -> None:
+        self._disks = disks
+        self.directory = disks.directory
+        self.index = Index()
+
+    def load(self) -> None:
+        """Read the index, and remove what a crash has left. Blocks. :raises Damaged:"""
+        self.index = index = index_file.read(self.directory)
+        if index.sealed is not None or not self.directory.exists():
+            return
+        index_file.tidy(self.directory, index)
+        for name in sorted(index.files) if index.newest is not None else ():
+            if not (self.directory / name).exists():
+                raise Damaged(self.directory / name, "is missing")
+
+    async def save(self, index: Index) -> None:
+        """The one step by which the copy becomes another."""
+
+        def write() -> None:
+            self._make_directory()
+            index_file.write(self.directory, index)
+            self.index = index
+
+        await in_thread(write)
+
+    def size_bytes(self) -> int:
+        """What its files take of the disk. Blocks."""
+        return sum(path.stat().st_blocks * 512 for path in self.directory.iterdir())
+
+    def point_for(self, told: Point, new: set[str]) -> Point:
+        """A checkpoint as it was told, with a file for each disk: a new one for those in `new`.
+
+        :raises BlixardError: CONFLICT where the changes of a disk have nothing to build on.
+        """
+        before = self.index.newest
+        disks = {}
+        for key, disk in told.disks.items():
+            old = None if before is None else before.disks.get(key)
+            if key in new:
+                file = f"disk-{secrets.token_hex(8)}.qcow2"
+            elif old is None or old.size_bytes > disk.size_bytes:
+                raise BlixardError(Code.CONFLICT, f"the changes of disk {key} fit no copy here")
+            else:
+                file = old.file
+            disks[key] = Kept(file=file, size_bytes=disk.size_bytes)
+        return replace(told, disks=disks)
+
+    @asynccontextmanager
+    async def arrival(
+        self, point: Point, plan: Mapping[str, list[Extent]], boot: bytes
+    ) -> AsyncIterator[Arrival]:
+        """When the block is left without an error, what has come is kept: as the whole copy where
+        that is all of `plan`, and else with the rest as owed.
+
+        :param point: of `point_for`.
+        :param boot: its boot state; not looked at where the newest checkpoint has the same.
+        """
+        if len(self.index.deltas) >= DELTAS_MAX:
+            await self.merge()
+        index = self.index
+        whole = set() if index.whole is None else index.whole.files
+        waiting = {key for key, disk in point.disks.items() if disk.file in whole}
+        delta = Delta(file=f"delta-{secrets.token_hex(8)}")
+        if index.arriving is not None and waiting:
+            delta = index.arriving.delta
+        writer = DeltaWriter(self.directory, delta)
+        try:
+            await in_thread(partial(self._prepare, point, plan, waiting, boot))
+            async with self._disks.opened(point) as disks:
+                for key in point.disks.keys() - waiting:
+                    await disks.writer(key)  # one that is empty has a file too
+                arrival = Arrival(point, waiting, disks, writer)
+                yield arrival
+            delta = await in_thread(writer.sync)
+            owed = await in_thread(partial(_owed, plan, arrival.done))
+            await self.save(_after(index, Arriving(point=point, delta=delta, owed=owed)))
+        except BaseException:
+            await in_thread(self._tidy)
+            raise
+        finally:
+            writer.close()
+
+    @property
+    def merge_is_due(self) -> bool:
+        """Whether there are enough deltas for that."""
+        deltas = self.index.deltas
+        return len(deltas) >= MERGE_DELTAS or sum(one.length for one in deltas) >= MERGE_BYTES
+
+    async def merge(self) -> None:
+        """Write the deltas to the disks, and give these their sizes. :raises Damaged:"""
+        index = self.index
+        if index.whole is None:
+            return
+        files = index.whole.files
+        async with self._disks.opened(index.whole) as disks:
+            for key in index.whole.disks:
+                await disks.writer(key)
+            for delta in index.deltas:
+                offset = 0
+                while offset < delta.length:
+                    read = partial(read_piece, self.directory, delta, offset)
+                    file, piece, data, offset = await in_thread(read)
+                    if file in files:  # else that disk has begun anew since, or is gone
+                        await disks.write(piece, data)
+        await self.save(replace(index, deltas=()))
+
+    def _make_directory(self) -> None:
+        if not self.directory.exists():
+            make_directory(self.directory.parent)
+            make_directory(self.directory)
+
+    def _prepare(
+        self, point: Point, plan: Mapping[str, list[Extent]], waiting: set[str], boot: bytes
+    ) -> None:
+        self._make_directory()
+        self._check_room(plan, waiting)
+        if point.boot_file not in self.index.files:
+            write_private(self.directory / point.boot_file, boot)
+
+    def _check_room(self, plan: Mapping[str, list[Extent]], waiting: set[str]) -> None:
+        """What waits in a delta may take as much again when it is merged."""
+        needed = sum(
+            one.length * (2 if key in waiting else 1)
+            for key, parts in plan.items()
+            for one in parts
+            if not one.zero
+        )
+        facts = os.statvfs(self.directory)
+        spare = min(SPARE_BYTES, facts.f_blocks * facts.f_frsize // 50)
+        spare += sum(delta.length for delta in self.index.deltas)
+        free = max(facts.f_bavail * facts.f_frsize - spare, 0)
+        if needed > free:
+            raise BlixardError(
+                Code.RESOURCE_EXHAUSTED,
+                f"its disk is full: the changes need {format_bytes(needed)} in "
+                f"{self.directory.parent}",
+            )
+
+    def _tidy(self) -> None:
+        """By the index that is on disk: a failure may have come after it was replaced."""
+        if self.directory.exists():
+            self.index = index_file.read(self.directory)
+            index_file.tidy(self.directory, self.index)
+
+
+def _owed(
+    plan: Mapping[str, list[Extent]], done: Mapping[str, list[Extent]]
+) -> dict[str, list[Extent]]:
+    left = {key: extents.without(parts, done[key]) for key, parts in plan.items()}
+    return {key: parts for key, parts in left.items() if parts}
+
+
+def _after(index: Index, arriving: Arriving) -> Index:
+    """The index once that much of a checkpoint has come."""
+    if arriving.owed:
+        return replace(index, arriving=arriving)
+    builds_on = index.whole is not None and index.whole.files & arriving.point.files
+    deltas = (*index.deltas, arriving.delta) if builds_on else ()
+    return Index(whole=arriving.point, deltas=tuple(one for one in deltas if one.length))

@@ -1,0 +1,79 @@
+"""The disks of a copy, open for pieces."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from pathlib import Path
+
+from blixard.standby.index import ROOT, Point
+from blixard.standby.pieces import Piece
+from blixard.vm.backend import Overlay
+from blixard.vm.checkpoints import Checkpoints, DiskWriter
+from blixard.vm.files import translate_os_error
+
+
+@contextmanager
+def file_errors(doing: str) -> Iterator[None]:
+    """An OSError in the block is a BlixardError outside."""
+    try:
+        yield
+    except OSError as error:
+        raise translate_os_error(error, doing) from error
+
+
+class OpenDisks:
+    """Those of one checkpoint, each opened when it is first needed."""
+
+    def __init__(self, disks: Disks, point: Point, stack: AsyncExitStack) -> None:
+        self._disks = disks
+        self._point = point
+        self._stack = stack
+        self._writers: dict[str, DiskWriter] = {}
+
+    async def writer(self, key: str) -> DiskWriter:
+        """That of a disk, whose file is made or grown where it has to be."""
+        if key not in self._writers:
+            point, disks = self._point, self._disks
+            kept = point.disks[key]
+            path, base = str(disks.directory / kept.file), None
+            if key == ROOT:
+                base = Overlay(
+                    path=path,
+                    base_path=str(disks.image_path(point.image)),
+                    base_format=point.image_format,
+                    size_bytes=kept.size_bytes,
+                )
+            opened = disks.backend.write_disk(path, kept.size_bytes, base=base)
+            self._writers[key] = await self._stack.enter_async_context(opened)
+        return self._writers[key]
+
+    async def write(self, piece: Piece, data: bytes | memoryview) -> None:
+        """Write a piece to its disk."""
+        writer = await self.writer(piece.disk)
+        writes = (
+            writer.zero(at.offset, at.length) if at.zero else writer.write(at.offset, part)
+            for at, part in piece.parts(data)
+        )
+        # All of them end before the file is closed, also where one fails.
+        for result in await asyncio.gather(*writes, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+
+
+class Disks:
+    """Those in one directory. `image_path` is where an image lies, by its SHA-256."""
+
+    def __init__(
+        self, directory: Path, backend: Checkpoints, image_path: Callable[[str], Path]
+    ) -> None:
+        self.directory = directory
+        self.backend = backend
+        self.image_path = image_path
+
+    @asynccontextmanager
+    async def opened(self, point: Point) -> AsyncIterator[OpenDisks]:
+        """When the block is left without an error, what was written is on stable storage."""
+        async with AsyncExitStack() as stack:
+            yield OpenDisks(self, point, stack)
