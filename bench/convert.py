@@ -4,8 +4,9 @@
 - theirs: ``xz -dk FILE`` or ``tar -xf FILE``, then ``qemu-img convert -O qcow2`` and ``sync -f``.
   They check no checksum, and hash nothing.
 
-All take turns on the same files. Room is the most that the files beside the source took at once,
-looked at every 10 ms. Processor time counts all programs that were started.
+The .qcow2.xz is there twice: in many blocks, as xz writes with threads, and in one, which only one
+thread can unpack. All take turns on the same files. Room is the most that the files beside the
+source took at once, looked at every 10 ms. Processor time counts all programs that were started.
 """
 
 from __future__ import annotations
@@ -33,15 +34,18 @@ from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 MIB = 2**20
 TIME_RATIO_MAX = 1.1
 ROOM_RATIO_MAX = 1.05
-FILES = {"xz": "disk.qcow2.xz", "ova": "disk.ova"}
+FILES = {"xz": "disk.qcow2.xz", "xz_block": "one-block.qcow2.xz", "ova": "disk.ova"}
+_UNPACK = "xz -dc ../{} > disk.qcow2; qemu-img convert -f qcow2 -O qcow2 disk.qcow2 out"
 BY_HAND = {
-    "xz": "xz -dc ../disk.qcow2.xz > disk.qcow2; qemu-img convert -f qcow2 -O qcow2 disk.qcow2 out",
+    "xz": _UNPACK.format(FILES["xz"]),
+    "xz_block": _UNPACK.format(FILES["xz_block"]),
     "ova": "tar -xf ../disk.ova; qemu-img convert -f vmdk -O qcow2 disk.vmdk out",
 }
 """``xz -dc`` does what ``-dk`` does, into the directory whose room is measured."""
 
 _MAKE = """umask 022
 qemu-img convert -f raw -O qcow2 disk.raw disk.qcow2
+xz -1 -T1 -c disk.qcow2 > one-block.qcow2.xz
 xz -1 -T0 disk.qcow2
 qemu-img convert -f raw -O vmdk -o subformat=streamOptimized disk.raw disk.vmdk
 echo '<Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1"/>' > disk.ovf

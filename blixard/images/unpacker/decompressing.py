@@ -16,6 +16,7 @@ from contextlib import suppress
 import zstandard
 
 from blixard.images.forms import Form
+from blixard.images.unpacker import threaded_xz
 from blixard.model.errors import BlixardError, invalid
 
 PIECE_BYTES = 1 << 20
@@ -83,6 +84,8 @@ def _stream(form: Form, data: bytes, pieces: Iterator[bytes]) -> _Stream:
         return _gzip(data, pieces)
     if form is Form.ZSTD:
         return _zstd(data, pieces)
+    if form is Form.XZ and threaded_xz.LIBRARY is not None:
+        return threaded_xz.stream(threaded_xz.LIBRARY, data, pieces, PIECE_BYTES)
     return _xz_or_bzip2(form, data, pieces)
 
 

@@ -14,9 +14,8 @@ import tarfile
 import zipfile
 import zlib
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import partial
-from typing import IO, cast
+from typing import IO, NamedTuple, cast
 
 from blixard.images import forms
 from blixard.images.forms import Form
@@ -35,8 +34,7 @@ _DISK_NAME = re.compile(
 _BESIDE_A_DISK = re.compile(r"\.(iso|bin)(\.\w+)?$", re.IGNORECASE)  # drivers, firmware
 
 
-@dataclass(frozen=True)
-class Found:
+class Found(NamedTuple):
     """A disk: its name in an archive, and the layers around it, the outermost first.
 
     `place`: offset and length where it lies in the source as it is, and was not written.
@@ -59,6 +57,11 @@ class _Content:
 
     def read(self, count: int) -> bytes:
         """So many bytes, fewer only at the end."""
+        if not self._buffer:
+            piece = self._next()
+            if len(piece) == count:  # nearly all: they are spared two copies
+                return piece
+            self._buffer += piece
         self._fill(count)
         data = bytes(memoryview(self._buffer)[:count])
         del self._buffer[:count]
@@ -69,11 +72,15 @@ class _Content:
         return iter(partial(self.read, PIECE_BYTES), b"")
 
     def _fill(self, count: int) -> None:
-        while len(self._buffer) < count and (piece := next(self._pieces, b"")):
-            self._left -= len(piece)
-            if self._left < 0:
-                raise _too_long()
+        while len(self._buffer) < count and (piece := self._next()):
             self._buffer += piece
+
+    def _next(self) -> bytes:
+        piece = next(self._pieces, b"")
+        self._left -= len(piece)
+        if self._left < 0:
+            raise _too_long()
+        return piece
 
 
 class Search:
