@@ -28,6 +28,7 @@ def judge(facts: Facts) -> tuple[Finding, ...]:
         qemu,
         libvirt,
         uefi,
+        tpm,
         kvm,
         kvm_device,
         group,
@@ -144,6 +145,20 @@ def uefi(facts: Facts) -> Iterator[Finding]:
         yield _ok("uefi", "firmware for guests that boot by UEFI")
     else:
         yield _warn("uefi", "no UEFI firmware: VMs boot by BIOS alone", "apt-get install ovmf")
+
+
+def tpm(facts: Facts) -> Iterator[Finding]:
+    """The emulator for VMs with a TPM, which Windows 11 wants; all others do without it."""
+    if facts.wanted.backend != "libvirt":
+        return
+    if facts.software.swtpm:
+        yield _ok("tpm", "swtpm for guests that have a TPM")
+    else:
+        yield _warn(
+            "tpm",
+            "swtpm or its tools are not installed: VMs with a TPM, as Windows 11's, do not start",
+            "apt-get install swtpm swtpm-tools",
+        )
 
 
 def kvm(facts: Facts) -> Iterator[Finding]:

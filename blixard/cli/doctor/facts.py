@@ -53,6 +53,7 @@ class Software:
     hypervisor: str = ""
     libvirt_problem: str = ""
     uefi: bool = False  # firmware for guests that boot by UEFI
+    swtpm: bool = False  # with its tools, for guests that have a TPM
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -90,6 +90,7 @@ def software(libvirt_uri: str) -> Software:
         hypervisor=hypervisor,
         libvirt_problem=problem,
         uefi=has_uefi(),
+        swtpm=all(shutil.which(program) for program in ("swtpm", "swtpm_setup")),
     )
 
 

@@ -43,6 +43,7 @@ GOOD = Facts(
         libvirt="9.0.0",
         hypervisor="QEMU 7.2.0",
         uefi=True,
+        swtpm=True,
     ),
     kvm=Kvm(device=DEVICE, cpu_flag=True, runs_guest=True),
     access=Access(
@@ -113,6 +114,7 @@ def test_a_good_host_has_nothing_to_do() -> None:
             "qemu:///system: refused",
             "as root",
         ),
+        (changed("software", swtpm=False), "tpm", "WARN", "with a TPM", "swtpm swtpm-tools"),
         (changed("config", problems=("b.toml:3: x",)), "config", "FAIL", "b.toml:3", "correct"),
         (changed("config", warnings=("not yet",)), "config", "WARN", "not yet", "remove"),
         (changed("config", unreadable="denied"), "config", "WARN", "denied", "root"),
