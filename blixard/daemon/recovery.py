@@ -6,6 +6,7 @@ which this node is the only voter; the others are strangers to it and join again
 
 from __future__ import annotations
 
+import os
 import secrets
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,10 +23,11 @@ from blixard.daemon.audited import audited, open_trail
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.member import MEMBER_ID_MAX
+from blixard.model.sizes import format_bytes
 from blixard.security.audit.trail import Trail
 from blixard.state import audit, codec, recovering
 from blixard.state.apply import UnknownLevel
-from blixard.state.backup import unpack
+from blixard.state.backup import HEAD, unpack
 from blixard.state.cluster import ClusterState
 
 MIB = 1024**2
@@ -117,7 +119,7 @@ def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
     :raises BlixardError: INVALID_ARGUMENT where the file is none.
     """
     try:
-        state = unpack(file.read_bytes())
+        state = unpack(_read_backup(file))
     except OSError as error:
         raise invalid("--restore", f"cannot read {file}: {error.strerror}") from error
     except ValueError as error:
@@ -136,6 +138,33 @@ def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
     trail = _trail(settings)
     state = recovering.without_tokens(state)
     return _fresh(settings, trail, "restore", identity, now_ms=now_ms, after=after, state=state)
+
+
+def backup_bytes_max() -> int:
+    """Half of this host's memory: a longer backup does not fit beside the state made of it."""
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
+
+
+def _read_backup(file: Path) -> bytes:
+    """A file or a pipe; of one that is no backup, only the beginning.
+
+    :raises ValueError: where it is too long.
+    """
+    limit = backup_bytes_max()
+    with file.open("rb") as opened:
+        pieces = [opened.read(len(HEAD))]
+        if pieces[0] != HEAD:
+            return pieces[0]
+        told, length = os.fstat(opened.fileno()).st_size, len(HEAD)
+        while max(told, length) <= limit:
+            if not (piece := opened.read(MIB)):
+                return b"".join(pieces)
+            pieces.append(piece)
+            length += len(piece)
+    raise ValueError(
+        f"it is longer than {format_bytes(limit)}, half of this host's memory: "
+        "restore it on a host with more"
+    )
 
 
 def _fresh(

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
+import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -17,12 +19,13 @@ from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.storage.raft.identity import read_identity
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.daemon.begin_anew import begin_anew
+from blixard.daemon.recovery import backup_bytes_max
 from blixard.model import command as c
 from blixard.model.cluster import Role
 from blixard.model.member import MemberRole
 from blixard.model.record import NodeRecord, TokenRecord
 from blixard.security.audit.trail import Trail
-from blixard.state.backup import pack
+from blixard.state.backup import HEAD, pack
 from blixard.state.machine import StateMachine
 from tests.consensus.raft.cluster import QUICK
 from tests.consensus.raft.network import Wire, Wires
@@ -160,3 +163,28 @@ async def test_a_backup_is_restored_where_nothing_is_left_and_where_a_log_is(
     file.write_bytes(pack(state)[:-1])
     assert begin_anew(settings(new), file, yes=True) == 1
     assert "damaged or not whole" in capsys.readouterr().err
+
+
+def test_a_file_that_is_too_long_or_no_backup_is_refused_unread(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "state.backup"
+    file.write_bytes(HEAD)
+    os.truncate(file, backup_bytes_max() + 1)
+    assert begin_anew(settings(tmp_path), file, yes=True) == 1
+    assert "half of this host's memory" in capsys.readouterr().err
+    file.write_bytes(b"QFI")
+    os.truncate(file, 1 << 40)
+    assert begin_anew(settings(tmp_path), file, yes=True) == 1
+    assert "no backup of a cluster's state" in capsys.readouterr().err
+
+
+def test_so_is_a_pipe_that_goes_on(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.daemon.recovery.backup_bytes_max", lambda: 2 << 20)
+    with subprocess.Popen(["yes", HEAD.strip()], stdout=subprocess.PIPE) as endless:
+        assert endless.stdout is not None
+        pipe = Path(f"/dev/fd/{endless.stdout.fileno()}")
+        assert begin_anew(settings(tmp_path), pipe, yes=True) == 1
+    assert "longer than 2.0 MiB" in capsys.readouterr().err
