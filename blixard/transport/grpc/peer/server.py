@@ -115,9 +115,11 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         return self._guarded(handler or grpc.stream_stream_rpc_method_handler(self._nothing))
 
     @asynccontextmanager
-    async def _admitted(self, context: Any) -> AsyncIterator[NodeIdentity]:
+    async def _admitted(self, context: Any, *, streams: bool) -> AsyncIterator[NodeIdentity]:
         """A member's call; what goes wrong is its answer."""
         self._handshakes.proved(context.peer())
+        if streams:
+            await _send_headers(context)
         try:
             async with self._guard.call(context) as member:
                 yield member
@@ -130,7 +132,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         answer = getattr(handler, kind)
 
         async def admitted(request: Any, context: Any) -> Any:
-            async with self._admitted(context):
+            async with self._admitted(context, streams=handler.response_streaming):
                 return await answer(request, context)
 
         return handler._replace(**{kind: admitted})
@@ -139,7 +141,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         """A call that is a line. A coroutine, since grpc closes no generator."""
 
         async def call(frames: AsyncIterator[bytes], context: Any) -> None:
-            async with self._admitted(context) as member:
+            async with self._admitted(context, streams=True) as member:
                 said = dict(context.invocation_metadata() or ())
                 address = str(said.get(ADDRESS_KEY, ""))
                 await self.answer(member.number, purpose, address, frames, context.write)
@@ -196,6 +198,18 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
     def _begun(self) -> None:
         """Asked on a thread of grpc's, at the beginning of each connection."""
         self._loop.call_soon_threadsafe(self._handshakes.began)
+
+
+async def _send_headers(context: Any) -> None:
+    """Send a stream's headers by themselves, while nothing but the caller can cancel that.
+
+    Else grpc sends them with the first write, and forgets that it has where the write is cancelled.
+    It sends them again with the status, fails, and leaves the caller waiting for ever.
+    """
+    try:
+        await context.send_initial_metadata(())
+    except grpc.aio.InternalError as gone:
+        raise asyncio.CancelledError from gone
 
 
 def _bound(address: object, bind: Callable[[], int]) -> int:

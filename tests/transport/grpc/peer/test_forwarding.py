@@ -96,6 +96,25 @@ async def test_a_member_that_dies_in_mid_upload() -> None:
     assert caught.value.code is Code.UNAVAILABLE
 
 
+async def test_a_member_that_is_removed_during_the_first_write_is_told_so() -> None:
+    net, there = Net(), ScriptedDispatcher()
+    async with net.node(1) as one, net.node(2) as two:
+
+        async def removing(_: Call) -> AsyncIterator[Value]:
+            net.removed = {1}
+            await two.wire.forget(1)
+            yield r.ConsoleChunk(data=b"login:")
+            await asyncio.Event().wait()
+
+        there.on_stream(CONSOLE, removing)
+        two.wire.serve(there)
+        items = one.wire.forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web")))
+        async with asyncio.timeout(PATIENCE):
+            with pytest.raises(BlixardError, match="no member of this cluster any more"):
+                async for _ in items:
+                    pass
+
+
 async def test_calls_of_a_removed_member_end_at_once() -> None:
     net, there = Net(), ScriptedDispatcher()
     ended = asyncio.Event()
