@@ -60,8 +60,8 @@ async def import_machine(
     if request.dry_run:
         vm = landing.foresee(cargo, machine.disks[0].size_bytes)
         return r.VmReply(vm=vm, warnings=fitting.differences(machine, vm.spec, cargo.boot_state))
-    made = made_by(core, await landing.commit(files.root_disk(), cargo))
-    differences = fitting.differences(machine, made.spec if made else spec, cargo.boot_state)
+    made = made_by(core, await landing.commit(files.root_disk(), cargo), spec.name)
+    differences = fitting.differences(machine, made.spec if made.node else spec, cargo.boot_state)
     return r.VmReply(vm=made, warnings=(*differences, *files.unchecked))
 
 

@@ -16,7 +16,7 @@ from blixard.model.placement import GROUPS, PlacementSpec
 from blixard.model.record import ImageRecord, NodeRecord, TokenRecord, VmRecord
 from blixard.model.snapshot import SnapshotRecord
 from blixard.model.tenant import DEFAULT
-from blixard.model.vm import Power, Vm, VmSnapshot, VmState, VmStatus
+from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
 from blixard.model.vm_fields import BY_NAME, values
 from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.placement import why_elsewhere
@@ -63,6 +63,14 @@ def _moving(record: VmRecord, state: ClusterState) -> str:
     """That an operation has the VM, in words, or ''."""
     one = None if record.moving is msgspec.UNSET else state.operations.get(record.moving)
     return "" if one is None else f"moves from {one.source} to {one.target} (operation {one.id})"
+
+
+def gone_vm(uuid: str, name: str) -> Vm:
+    """What is left to say of a VM that was deleted between a change and the reply to it."""
+    said = "it has been deleted since: only its name and UUID are known"
+    return Vm(
+        uuid=uuid, spec=VmSpec(name=name), status=VmStatus(state=VmState.DELETING, message=said)
+    )
 
 
 def vm(record: VmRecord, state: ClusterState) -> Vm:

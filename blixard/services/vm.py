@@ -257,11 +257,11 @@ class VmService:
             return Decision(body=plan(state, wish).body, memo=last)
 
         outcome = await ctx.commit(decide)
-        reply = _reply(ctx.core, outcome, request.name)
         memo = last if outcome is None else outcome.memo
-        if reply.vm is None and memo:  # it is gone already; 0.3.0 kept no memo
+        # It may be gone already; 0.3.0 kept no memo.
+        if memo and _record(ctx.core, outcome, request.name) is None:
             return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm))
-        return reply
+        return _reply(ctx.core, outcome, request.name)
 
     async def list_vms(self, ctx: Request, request: r.ListVmsRequest) -> r.ListVmsReply:
         """The VMs that match every filter, by name."""
@@ -320,9 +320,15 @@ def _existing(state: ClusterState, name: str, field: str) -> None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {name}", field=field)
 
 
+def _record(core: Core, outcome: Outcome | None, name: str) -> VmRecord | None:
+    return core.state.vm(name) if outcome is None else core.state.vms.get(outcome.key)
+
+
 def _reply(core: Core, outcome: Outcome | None, name: str) -> r.VmReply:
-    record = core.state.vm(name) if outcome is None else core.state.vms.get(outcome.key)
-    return r.VmReply(vm=None if record is None else views.vm(record, core.state))
+    record = _record(core, outcome, name)
+    if record is None:
+        return r.VmReply(vm=views.gone_vm("" if outcome is None else outcome.key, name))
+    return r.VmReply(vm=views.vm(record, core.state))
 
 
 def _memo(planned: Plan) -> _ApplyMemo:

@@ -70,7 +70,7 @@ def adopt_vm(
     async def handle(ctx: Request, request: r.AdoptVmRequest) -> AsyncIterator[r.AdoptProgress]:
         core = ctx.core
         if (known := ctx.repeated()) is not None:
-            yield r.AdoptProgress(vm=made_by(core, known))
+            yield r.AdoptProgress(vm=made_by(core, known, request.spec.name))
             return
         domain, machine = await core.adopting().describe(request.domain, leftovers.left(core))
         own = fitting.spec_for(machine, request.spec.name, core.state.macs)
@@ -88,10 +88,12 @@ def adopt_vm(
                 async with aclosing(work) as items:
                     async for item in items:
                         if isinstance(item, Finished):
-                            vm = made_by(core, await landing.commit(item.result, cargo))
+                            outcome = await landing.commit(item.result, cargo)
+                            vm = made_by(core, outcome, spec.name)
                         else:
                             yield r.AdoptProgress(done_bytes=item[0], total_bytes=item[1])
-        differences = fitting.differences(machine, vm.spec if vm else spec, cargo.boot_state)
+        made = vm.spec if vm and vm.node else spec
+        differences = fitting.differences(machine, made, cargo.boot_state)
         yield r.AdoptProgress(vm=vm, warnings=differences)
 
     return handle

@@ -34,7 +34,7 @@ def import_vm(
 
     async def handle(ctx: Request, request: r.ImportVmRequest) -> r.VmReply:
         if (known := ctx.repeated()) is not None:
-            return r.VmReply(vm=made_by(ctx.core, known))
+            return r.VmReply(vm=made_by(ctx.core, known, request.name))
         body = ctx.call.body
         assert body is not None
         async with arrivals.importing(), loading(ctx.core) as cargo:
@@ -60,7 +60,7 @@ async def _import_archive(
     if request.dry_run:
         return r.VmReply(vm=landing.foresee(cargo))
     outcome = await landing.commit(await _store(ctx.core, reader), cargo)
-    return r.VmReply(vm=made_by(ctx.core, outcome))
+    return r.VmReply(vm=made_by(ctx.core, outcome, spec.name))
 
 
 def _named(spec: VmSpec, name: str) -> VmSpec:

@@ -119,10 +119,10 @@ class Landing:
         return cargo.named_in(body)
 
 
-def made_by(core: Core, outcome: Outcome) -> Vm | None:
-    """The VM of a command; None where it is gone again."""
+def made_by(core: Core, outcome: Outcome, name: str) -> Vm:
+    """The VM of a command, which may be gone again. `name` is the one that was asked for."""
     record = core.state.vms.get(outcome.key)
-    return None if record is None else views.vm(record, core.state)
+    return views.gone_vm(outcome.key, name) if record is None else views.vm(record, core.state)
 
 
 def _outline(disk_bytes: int) -> StoredImage:

@@ -350,3 +350,24 @@ async def test_a_vm_that_is_gone_before_the_answer_is_in_it(
         request = r.DeleteVmRequest(name="web1")
         reply = await node.call("VmService/DeleteVm", request, request_id=drawn)
         assert (reply.vm.uuid, reply.vm.spec.name) == (uuid, "web1")
+
+
+async def test_a_call_that_is_repeated_after_the_deletion_still_names_its_vm(
+    node: InProcessNode,
+) -> None:
+    calls = {
+        "CreateVm": create(),
+        "StartVm": r.StartVmRequest(name="web1"),
+        "UpdateVm": r.UpdateVmRequest(spec=VmSpec(name="web1", description="shop")),
+    }
+    now = node.pipeline.core.now_ms()
+    drawn = {name: ids.new(now, bytes([n]) * ids.RANDOM_BYTES) for n, name in enumerate(calls)}
+    for name, request in calls.items():
+        first = await node.call(f"VmService/{name}", request, request_id=drawn[name])
+    await node.call("VmService/DeleteVm", r.DeleteVmRequest(name="web1", force=True))
+    await node.wait("web1", W.ABSENT)
+    await node.call("VmService/CreateVm", create())  # another one of that name
+    for name, request in calls.items():
+        vm = (await node.call(f"VmService/{name}", request, request_id=drawn[name])).vm
+        assert (vm.uuid, vm.spec.name) == (first.vm.uuid, "web1")
+        assert vm.status.state is VmState.DELETING and "deleted since" in vm.status.message
