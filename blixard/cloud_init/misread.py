@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 import yaml
 
-from blixard.cloud_init.outline import line
+from blixard.cloud_init.outline import entries, line
 from blixard.model.saved_text import DASHES, INVISIBLE, QUOTES, SPACES, lookalike
 
 SHOWN_MAX = 5
@@ -36,6 +36,22 @@ def capitals(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator[str]
     for key in keys:
         if key.value not in known and key.value.lower() in known:
             yield f"line {line(key)}: cloud-init knows {key.value.lower()} in lower case alone"
+
+
+def twice(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
+    """Keys that are there again: YAML's readers drop the first in silence.
+
+    :param known: those that may be named; any other could be a secret.
+    """
+    for node in nodes(top):
+        lines: dict[tuple[str, str], int] = {}
+        for key, _ in entries(node):
+            if (key.tag, key.value) in lines and not key.tag.endswith(":merge"):
+                yield (
+                    f"line {line(key)}: {key.value if key.value in known else 'a key'} is there "
+                    f"again, and replaces that of line {lines[key.tag, key.value]}"
+                )
+            lines[key.tag, key.value] = line(key)
 
 
 def nodes(top: yaml.Node | None) -> Iterator[yaml.Node]:

@@ -41,7 +41,8 @@ def problems(text: str) -> tuple[str, ...]:
         return _interfaces(text) or (f"{error}; cloud-init ignores all of it",)
     if top is None:
         return ()
-    return misread.first_few((*_ignored(text, top), *misread.lookalikes(top), *_misspelled(top)))
+    odd = (*misread.lookalikes(top), *_misspelled(top), *misread.twice(top, _KEYS))
+    return misread.first_few((*_ignored(text, top), *odd))
 
 
 def _ignored(text: str, top: yaml.Node) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from email import message_from_string
+from itertools import chain
 
 import yaml
 
@@ -117,7 +118,8 @@ def _judged(text: str, kind: str) -> tuple[str, ...]:
     if top is not None and not isinstance(top, wanted):
         what = "a list" if kind == ARCHIVE else "keys with values"
         return (f"line {line(top)}: {what} must follow {kind}; cloud-init ignores all of it", *odd)
-    return (*odd, *_capitals(top), *_twice(top))
+    known = {*_AT_TOP, *chain(*_OF_ITEMS.values())}
+    return (*odd, *_capitals(top), *misread.twice(top, known))
 
 
 def _capitals(top: yaml.Node | None) -> Iterator[str]:
@@ -125,17 +127,3 @@ def _capitals(top: yaml.Node | None) -> Iterator[str]:
     for name, known in _OF_ITEMS.items():
         keys = (key for item in items(value(top, name)) for key, _ in entries(item))
         yield from misread.capitals(keys, known)
-
-
-def _twice(top: yaml.Node | None) -> tuple[str, ...]:
-    """Keys at the top that are there again: YAML's readers drop the first in silence."""
-    lines: dict[str, int] = {}
-    found = []
-    for key, _ in entries(top):
-        if key.value in lines and _KEYS.match(f"{key.value}:"):
-            found.append(
-                f"line {line(key)}: {key.value} is there again, and replaces that of line "
-                f"{lines[key.value]}"
-            )
-        lines[key.value] = line(key)
-    return tuple(found)

@@ -22,6 +22,7 @@ GZIP = "H4sIAAAAAAAAA1NOzskvTdFNzs9Ly0znAgA4HbGvDwAAAA=="
         "#Cloud-Config\n",
         "#cloud-config\n# nothing yet\n",
         "#cloud-config\n{}\n",
+        "#cloud-config\na: &a {x: 1}\nb: &b {y: 1}\nc: {<<: *a, <<: *b, x: 2}\n",
         '#cloud-config\n{"packages": ["nginx"]}\n',
         "#cloud-config\na: &x {b: [*x]}\n",
         "#!/bin/sh\npackages: [\n\tx\n",
@@ -69,6 +70,9 @@ def test_what_a_guest_can_read_is_passed_in_silence(text: str) -> None:
         ("#cloud-config\nhostname: a\x07b\n", 2, "control character"),
         ("#cloud-config\nrüncmd: ü\nhostname: a\x07b\n", 3, "control character"),
         ("#cloud-config\nruncmd: [a]\nusers: []\nruncmd: [b]\n", 4, "replaces that of line 2"),
+        ("#cloud-config\nhostname: a\nhostname: b\n", 3, "hostname is there again"),
+        ("#cloud-config\nusers:\n- name: a\n  name: b\n", 4, "name is there again"),
+        ('#cloud-config\n{"apt": {"s3cret": 1,\n "s3cret": 2}}', 3, "a key is there again"),
         ("#cloud-config-archive\npackages: [nginx]\n", 2, "a list"),
     ],
 )

@@ -187,6 +187,11 @@ async def test_a_mac_is_one_address_however_it_is_written(node: InProcessNode) -
     [
         ("version: 2", 'version: "2"', "line 1: the version stands in quotes"),
         ('"52:54:00:12:34:56"', "52:54:00:12:34:56", "line 5: cloud-init wants a MAC address"),
+        (
+            "    nameservers:",
+            "    addresses: []\n    nameservers:",
+            "line 8: addresses is there again",
+        ),
         ("52:54:00:12:34:56", "52-54-00-AB-34-56", '"52:54:00:ab:34:56"'),
     ],
 )

@@ -30,7 +30,7 @@ from blixard.transport.calls import (
     run_stream,
     run_unary,
 )
-from blixard.transport.http import openapi, tickets
+from blixard.transport.http import openapi, repeated_keys, tickets
 from blixard.transport.http.body import read_request, read_upload
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
 from blixard.transport.http.replies import LineStream, WrongVerbError, failure, plain, send
@@ -91,11 +91,13 @@ class Handler:
             body = read_upload(request, self._limits, binary=_unchecked_disk(method, asked))
             async with aclosing(body):
                 call = self._call(request, method, principal, asked, body)
-                return await self._unary(request, call)
-        asked = decode_request(method.request, await read_request(request, self._limits))
+                return await self._unary(request, call, repeated_keys.warning(_address(request)))
+        data = await read_request(request, self._limits)
+        asked, warning = decode_request(method.request, data), repeated_keys.warning(data)
         if method.kind is Kind.SERVER_STREAM:
-            return await self._stream(request, method, principal, asked, outcome)
-        return await self._unary(request, self._call(request, method, principal, asked))
+            lines = LineStream(request, self._limits, _warned(warning))
+            return await self._stream(request, method, principal, asked, outcome, lines)
+        return await self._unary(request, self._call(request, method, principal, asked), warning)
 
     async def _page(self, request: web.BaseRequest) -> web.Response:
         """The reply of what is no method."""
@@ -170,9 +172,16 @@ class Handler:
             accepted=accepted,
         )
 
-    async def _unary(self, request: web.BaseRequest, call: Call) -> web.StreamResponse:
+    async def _unary(
+        self, request: web.BaseRequest, call: Call, warning: str
+    ) -> web.StreamResponse:
         reply = await run_unary(self._dispatcher, call)
-        return await send(request, plain(msgspec.json.encode(reply)), self._limits)
+        if warning and (others := getattr(reply, "warnings", None)) is not None:
+            reply = msgspec.structs.replace(reply, warnings=(*others, warning))
+        response = plain(msgspec.json.encode(reply))
+        if warning:
+            response.headers.update(_warned(warning))
+        return await send(request, response, self._limits)
 
     async def _stream(
         self,
@@ -181,8 +190,8 @@ class Handler:
         principal: Principal,
         asked: Value,
         outcome: Outcome,
+        lines: LineStream,
     ) -> web.StreamResponse:
-        lines = LineStream(request, self._limits)
         pulse = Pulse(
             method, self._limits, lines.begin, lambda item: lines.write(msgspec.json.encode(item))
         )
@@ -256,7 +265,15 @@ class Handler:
 
 def _in_address(request: web.BaseRequest, method: Method) -> Value:
     """The request of a call whose body is something else."""
-    return decode_request(method.request, request.query.get("request", "").encode())
+    return decode_request(method.request, _address(request))
+
+
+def _address(request: web.BaseRequest) -> bytes:
+    return request.query.get("request", "").encode()
+
+
+def _warned(warning: str) -> dict[str, str]:
+    return {repeated_keys.HEADER: warning} if warning else {}
 
 
 def _unchecked_disk(method: Method, asked: Value) -> bool:

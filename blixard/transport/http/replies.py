@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
 from aiohttp import web
@@ -72,8 +72,11 @@ async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) ->
 class LineStream:
     """A stream of lines under way to one client; each line leaves as it is written."""
 
-    def __init__(self, request: web.BaseRequest, limits: Limits) -> None:
+    def __init__(
+        self, request: web.BaseRequest, limits: Limits, headers: Mapping[str, str]
+    ) -> None:
         self._request = request
+        self._headers = headers
         self._limits = limits
         self._reply: web.StreamResponse | None = None
 
@@ -104,6 +107,7 @@ class LineStream:
         if self._reply is None:
             headers = {
                 **SERVER,
+                **self._headers,
                 # For generated clients, which know no lines but hand bytes on.
                 "Content-Type": BYTES if self._request.headers.get("Accept") == BYTES else NDJSON,
                 "Cache-Control": "no-store",

@@ -49,6 +49,36 @@ async def test_reply_carries_every_field_and_enums_are_words(
     assert (call.request.spec.vcpus, call.request.power) == (2, r.Power.RUNNING)
 
 
+@pytest.mark.parametrize(
+    ("body", "key"),
+    [
+        (b'{"spec": {"vcpus": 1, "vcpus": 2}}', "spec.vcpus"),
+        (b'{"spec": {"name": "a"}, "spec": {"vcpus": 2}}', "spec"),
+        (b'{"spec": {"vcpus": 1, "description": "\\u003a", "vcpus": 2}}', "spec.vcpus"),
+        (b'{"spec": {"vcpus": 2, "nics": [{"mac": "a", "m\\u0061c": "b"}]}}', "spec.nics[0].mac"),
+        (b'{"spec": {"vcpus": 2, "labels": {"\\r\\n": "a", "\\r\\n": "b"}}}', r"spec.labels.\r\n"),
+        ('{"spec": {"vcpus": 1, "vcpus": 2}}'.encode("utf-16"), "spec.vcpus"),
+        (b'{"spec": {"vcpus": 2, "vcpus": 2}}', ""),
+        (b'{"spec": {"vcpus": 2, "labels": {"vcpus": "a:b", "c": "\\u003A"}}}', ""),
+    ],
+)
+async def test_a_key_with_two_values_is_named_and_the_last_one_counts(
+    body: bytes, key: str, raw: Raw, dispatcher: ScriptedDispatcher
+) -> None:
+    got = await raw.ask("POST", CREATE, body)
+    said = [f'the body gives "{key}" twice: the last value counts'] if key else []
+    assert got.status == 200 and [one for one in got.json["warnings"] if "twice" in one] == said
+    assert got.headers.get("blixard-warning", "") == "".join(said)
+    (call,) = dispatcher.calls
+    assert isinstance(call.request, r.CreateVmRequest) and call.request.spec.vcpus == 2
+
+
+@pytest.mark.parametrize("path", ["/v1/VmService/GetVmStatus", f"/v1/{CONSOLE.key}"])
+async def test_such_a_key_is_named_in_a_header_of_a_stream_too(path: str, raw: Raw) -> None:
+    got = await raw.ask("POST", path, b'{"name": "a", "name": "b"}')
+    assert got.status == 200 and '"name" twice' in got.headers["blixard-warning"]
+
+
 @pytest.mark.parametrize("body", [None, b"", b"  \n", b"{}"])
 async def test_absent_body_is_an_empty_object(
     body: bytes | None, raw: Raw, dispatcher: ScriptedDispatcher
