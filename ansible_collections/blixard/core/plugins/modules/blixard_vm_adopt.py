@@ -29,34 +29,6 @@ options:
     type: str
     choices: [adopted, discarded]
     default: adopted
-  tenant:
-    description: The tenant that the new VM belongs to, as O(blixard.core.blixard_vm#module:tenant).
-    type: str
-  vcpus:
-    description: Number of virtual CPUs, instead of the domain's.
-    type: int
-  memory:
-    description: Memory, such as V(2GiB), instead of the domain's.
-    type: str
-  disk:
-    description: A larger size for the root disk, such as V(20GiB).
-    type: str
-  networks:
-    description: The networks of its cards, one for each or one for all.
-    type: list
-    elements: str
-  start:
-    description: Start the new VM. One that exists already is left as it is.
-    type: bool
-    default: false
-  wait:
-    description: Wait until the new VM is defined on its node, or with O(start) until it runs.
-    type: bool
-    default: true
-  wait_timeout:
-    description: Seconds to wait before the task fails.
-    type: float
-    default: 300.0
 attributes:
   check_mode:
     support: full
@@ -67,6 +39,7 @@ attributes:
 extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
+  - blixard.core.copied_vm
 author:
   - Blixard contributors (@blixard)
 seealso:

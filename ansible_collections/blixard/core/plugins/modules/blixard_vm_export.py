@@ -20,16 +20,6 @@ options:
     description: Name of the VM.
     type: str
     required: true
-  dest:
-    description:
-      - The file to write, on the machine where the call is made, see O(transport). Its directory must exist.
-      - It is verified by its checksum, gets mode 0600, and replaces an older file atomically.
-    type: path
-    required: true
-  force:
-    description: With V(false), an existing file is left as it is.
-    type: bool
-    default: true
 attributes:
   check_mode:
     support: full
@@ -40,6 +30,7 @@ attributes:
 extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
+  - blixard.core.export_file
 author:
   - Blixard contributors (@blixard)
 seealso:
