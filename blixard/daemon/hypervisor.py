@@ -30,7 +30,7 @@ async def make_backend(settings: Settings, *, owner: str) -> Backend:
             f"the Python bindings of libvirt are missing ({error}): install python3-libvirt",
         ) from error
     accelerator = await find_accelerator(settings)
-    return LibvirtBackend(  # type: ignore[return-value]
+    return LibvirtBackend(
         accelerator, owner=owner, uri=settings.vm.libvirt_uri, networks=networks(settings)
     )
 

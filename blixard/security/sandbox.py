@@ -105,6 +105,7 @@ class Sandbox:
         limits: Limits = Limits(),
         environment: Mapping[str, str] | None = None,
         on_output: Callable[[bytes], None] | None = None,
+        stdin: int = asyncio.subprocess.DEVNULL,
     ) -> Ended:
         """Run a program to its end. A cancelled caller sees it dead.
 
@@ -118,7 +119,7 @@ class Sandbox:
             *self._confinement(limits),
             _found(program),
             *arguments,
-            stdin=asyncio.subprocess.DEVNULL,
+            stdin=stdin,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             env={**_ENVIRONMENT, **(environment or {})},

@@ -19,6 +19,9 @@ _EXTENSION = struct.Struct(">II")
 _V2_HEADER_BYTES = 72
 _V3_LENGTH_OFFSET = 100
 _BACKING_FORMAT = 0xE2792ACA
+_BITMAPS = 0x23852875
+_BITMAPS_FIELDS = struct.Struct(">I4xQQ")  # how many, length and offset of their directory
+_AUTOCLEAR_LAST_BYTE = 95
 _END = 0
 
 
@@ -43,8 +46,22 @@ def parse_header(data: bytes) -> Qcow2Header:
     return Qcow2Header(
         size_bytes=size,
         backing_path=backing.decode("utf-8", "surrogateescape"),
-        backing_format=_backing_format(data, _extensions_offset(data, version)),
+        backing_format=_extension(data, version, _BACKING_FORMAT).decode("ascii", "replace"),
     )
+
+
+def bitmap_directory(data: bytes) -> tuple[int, int, int]:
+    """How many bitmaps there are, and the offset and length of their list; raises as above.
+
+    A program that does not know of bitmaps clears a bit when it writes: there are none then.
+    """
+    parse_header(data)
+    version = _FIXED.unpack_from(data)[1]
+    found = _extension(data, version, _BITMAPS)
+    if version < 3 or len(found) != _BITMAPS_FIELDS.size or not data[_AUTOCLEAR_LAST_BYTE] & 1:
+        return 0, 0, 0
+    count, length, offset = _BITMAPS_FIELDS.unpack(found)
+    return count, offset, length
 
 
 def _extensions_offset(data: bytes, version: int) -> int:
@@ -56,13 +73,14 @@ def _extensions_offset(data: bytes, version: int) -> int:
     return length
 
 
-def _backing_format(data: bytes, offset: int) -> str:
+def _extension(data: bytes, version: int, wanted: int) -> bytes:
+    offset = _extensions_offset(data, version)
     while offset + _EXTENSION.size <= len(data):
         kind, length = _EXTENSION.unpack_from(data, offset)
         offset += _EXTENSION.size
         if kind == _END:
-            return ""
-        if kind == _BACKING_FORMAT:
-            return data[offset : offset + length].decode("ascii", "replace")
+            return b""
+        if kind == wanted:
+            return data[offset : offset + length]
         offset += (length + 7) // 8 * 8
     raise ValueError("the header extensions do not end")

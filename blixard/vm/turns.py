@@ -55,7 +55,7 @@ class Turns:
         self.grace_seconds = GRACE_SECONDS
         self._lines: dict[str, asyncio.Lock] = {}
         self._waiting: dict[str, int] = {}
-        self._current: dict[str, tuple[Turn, float]] = {}
+        self._current: dict[str, tuple[Turn, float | None]] = {}
 
     @asynccontextmanager
     async def take(self, uuid: str) -> AsyncIterator[Turn]:
@@ -68,9 +68,12 @@ class Turns:
             if self._current.get(uuid, (None,))[0] is turn:
                 del self._current[uuid]
 
-    def begin(self, uuid: str, turn: Turn) -> None:
-        """The reading is there: its share of time runs, and end() reaches it."""
-        self._current[uuid] = (turn, asyncio.get_running_loop().time())
+    def begin(self, uuid: str, turn: Turn, *, gives_way: bool = True) -> None:
+        """The reading is there: its share of time runs, and end() reaches it.
+
+        :param gives_way: False for one that could only begin anew, and so would never end.
+        """
+        self._current[uuid] = (turn, asyncio.get_running_loop().time() if gives_way else None)
         turn.began.set()
 
     async def end(self, uuid: str, why: str) -> None:
@@ -93,7 +96,7 @@ class Turns:
                 if current := self._current.get(uuid):
                     await self._after(uuid, current[0])
                 turn = Turn()
-                self._current[uuid] = (turn, 0.0)
+                self._current[uuid] = (turn, None)
                 return turn
         finally:
             self._waiting[uuid] -= 1
@@ -102,9 +105,9 @@ class Turns:
 
     async def _after(self, uuid: str, turn: Turn) -> None:
         await turn.began.wait()
-        _, since = self._current.get(uuid, (turn, 0.0))
+        _, since = self._current.get(uuid, (turn, None))
         with suppress(TimeoutError):
-            async with asyncio.timeout_at(since + self.share_seconds):
+            async with asyncio.timeout_at(None if since is None else since + self.share_seconds):
                 await turn.over.wait()
         turn.wanted.set()
         with suppress(TimeoutError):

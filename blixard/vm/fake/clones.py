@@ -25,7 +25,8 @@ class FakeClones(FakeDomains):
         self._enter("clone_disks", original.uuid)
         if await cloning.is_made(domain, is_placeholder):
             return True
-        contents = await self._serial.run(original.uuid, self._contents(domain, original))
+        async with self.turns.take(original.uuid):
+            contents = await self._serial.run(original.uuid, self._contents(domain, original))
 
         async def write(path: str, _: Proceed) -> bool:
             self._inject("clone_disks:write", original.uuid)

@@ -60,6 +60,8 @@ class FakeDisks(FakeDomains):
         check_size("size_bytes", size_bytes)
         self._enter("grow_volume", uuid)
         file = Path(check_path("path", path))
+        if uuid and await asyncio.to_thread(fake_volumes.usable_size, file) < size_bytes:
+            await self.turns.end(uuid, "a disk grows")
         await asyncio.to_thread(fake_volumes.grow_volume, file, size_bytes)
 
     async def remove_volume(self, path: str) -> None:

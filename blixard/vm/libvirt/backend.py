@@ -14,7 +14,7 @@ from blixard.machines.machine import Machine
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
-from blixard.vm import boot_state, migration_sockets
+from blixard.vm import bitmap_files, boot_state, migration_sockets
 from blixard.vm.adopting import Left, nothing_left
 from blixard.vm.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.vm.backend import (
@@ -47,6 +47,7 @@ from blixard.vm.libvirt.address_watch import AddressWatch, Leases
 from blixard.vm.libvirt.agent_watch import AgentWatch
 from blixard.vm.libvirt.agents import LibvirtAgents
 from blixard.vm.libvirt.apart import Apart
+from blixard.vm.libvirt.checkpoint_calls import CheckpointCalls
 from blixard.vm.libvirt.clocks import Clocks
 from blixard.vm.libvirt.clones import Clones
 from blixard.vm.libvirt.connection import CALL_TIMEOUT_SECONDS, Connection
@@ -55,10 +56,12 @@ from blixard.vm.libvirt.definitions import Definitions
 from blixard.vm.libvirt.disk_calls import DiskCalls
 from blixard.vm.libvirt.display import Handover, LibvirtDisplay, hand_display
 from blixard.vm.libvirt.domain_xml import Cache, domain_xml
+from blixard.vm.libvirt.jobs import Jobs
 from blixard.vm.libvirt.live import update
 from blixard.vm.libvirt.migration_calls import MigrationCalls
 from blixard.vm.libvirt.networks import leases, offered
 from blixard.vm.libvirt.power_calls import PowerCalls
+from blixard.vm.libvirt.readings import Readings
 from blixard.vm.libvirt.reservations import keep_names
 from blixard.vm.libvirt.snapshot_calls import SnapshotCalls
 from blixard.vm.network_table import BUILT_IN_ALONE, NAT_NETWORK, NetworkTable
@@ -81,7 +84,7 @@ MEMORY_CALLS = 4
 _log = logging.getLogger(__name__)
 
 
-class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
+class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, CheckpointCalls):
     """Domains of ours on one libvirtd.
 
     :param accelerator: what guests run on; see :func:`blixard.vm.libvirt.accelerator.probe`.
@@ -126,7 +129,11 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
         self._events = EventQueue()
         self._ours: set[str] = set()  # domains reported so far, to report their end as well
         self._serial = SerialWork()
-        self._clones = Clones(self._connection, self._guests, self._serial, self._owner)
+        self.jobs = Jobs(self._connection, self._guests, self._serial, self._owner)
+        self.turns = self.jobs.turns
+        shared = (self.jobs, self._guests, self._serial, self._owner)
+        self._clones = Clones(*shared)
+        self._readings = Readings(*shared, lambda uuid: tpm_state.file_of(uuid, self.tpm_states))
         self._agents = LibvirtAgents(uri, self._owner, timeout_seconds=call_timeout_seconds)
         self._watch = AgentWatch(
             connected=self._agent_connected,
@@ -149,7 +156,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
         try:
             await self.observe_all()
             self._addresses.open()
-            self._clones.settle()
+            self.jobs.open()
         except BaseException:
             await self._watch.close()
             await self._clocks.close()
@@ -196,8 +203,12 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
             networks=self._networks,
             cache=await _cache(domain),
         )
-        operation = f"update domain {domain.uuid}"
-        await self._serial.run(domain.uuid, self._guests.call(operation, act))
+
+        async def in_its_turn() -> None:
+            await self._readings.before_plugs(domain, on=True)
+            await self._guests.call(f"update domain {domain.uuid}", act)
+
+        await self._serial.run(domain.uuid, in_its_turn())
 
     async def undefine(self, uuid: str, directory: str) -> None:
         check_uuid(uuid)
@@ -332,7 +343,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
             return None
 
     async def _hang_up(self) -> None:
-        await self._clones.close()
+        await self.jobs.close()
         for apart in self._apart:
             apart.close()
         await self._connection.close()
@@ -359,7 +370,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
     def _connected(self) -> None:
         self._events.put(RESYNC)
         self._watch.ring_all()
-        self._clones.settle()
+        self.jobs.settle_soon()
 
     def _agent_changed(self, uuid: str) -> None:
         self._watch.ring(uuid)
@@ -396,6 +407,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
             "check names", partial(lookup.check_identity, domain=domain, owner=self._owner)
         )
         domain = replace(domain, name=name)
+        await self._readings.before_plugs(domain, on=False)
         async with prepared_storage(domain, ensure_overlay):
             await asyncio.to_thread(tpm_state.prepare, domain, self.tpm_states)
             cache = await _cache(domain)
@@ -425,7 +437,9 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
     async def _copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=source, owner=self._owner)
         path = Path(await self._connection.call(f"look at the disk of domain {source}", find))
-        return await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed)
+        if whole := await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed):
+            await bitmap_files.drop(Path(domain.overlay.path), bitmap_files.ours)
+        return whole
 
     async def _export_disk(self, uuid: str, fd: int, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=uuid, owner=self._owner)
@@ -437,6 +451,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
 
     async def _undefine(self, uuid: str, directory: str) -> None:
         await self._close_way(uuid)
+        await self._readings.free_files(uuid, "the domain is removed")
         await self._ends.call(
             f"undefine domain {uuid}",
             partial(
@@ -448,6 +463,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls):
                 macs=self._addresses.macs(uuid),
             ),
         )
+        await self.turns.end(uuid, "the domain is removed")
         await remove_storage(directory)
         await asyncio.to_thread(tpm_state.remove, uuid, self.tpm_states)
         self._ours.discard(uuid)

@@ -16,6 +16,7 @@ import json
 import logging
 import time
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, NamedTuple
 from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 
@@ -25,8 +26,9 @@ import libvirt_qemu
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.cloning import no_snapshot
 from blixard.vm.copying import IS_SAVED, not_to_copy
-from blixard.vm.files import PARTIAL_SUFFIX
+from blixard.vm.files import PARTIAL_SUFFIX, translate_os_error
 from blixard.vm.libvirt.agent import ANSWER_SECONDS
+from blixard.vm.libvirt.bitmaps import forget_records
 from blixard.vm.libvirt.definitions import mark_of
 from blixard.vm.libvirt.disks_xml import target
 from blixard.vm.libvirt.errors import is_no_domain, is_no_metadata, is_no_snapshot, is_wrong_state
@@ -43,7 +45,7 @@ TIMEOUT_SECONDS = 300.0
 _ELEMENT = libvirt.VIR_DOMAIN_METADATA_ELEMENT
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 _END_SECONDS = 30.0
-_ASK_AGAIN_SECONDS = 0.05
+_ASK_AGAIN_SECONDS = 0.01
 
 _log = logging.getLogger(__name__)
 
@@ -60,6 +62,13 @@ class Source(NamedTuple):
     boot: int | None
     written: Mapping[str, str]
     snapshots: frozenset[str]
+
+
+class Began(NamedTuple):
+    """Whether the guest's file systems were frozen for the beginning, and are thawed again."""
+
+    quiesced: bool
+    thawed: bool
 
 
 def look(connect: Any, /, *, original: Original, owner: str) -> Source:
@@ -88,26 +97,44 @@ def look(connect: Any, /, *, original: Original, owner: str) -> Source:
     )
 
 
-def begin(connect: Any, /, *, uuid: str, owner: str, boot: int, files: Mapping[str, str]) -> None:
+def begin(connect: Any, /, *, uuid: str, owner: str, boot: int, files: Mapping[str, str]) -> Began:
     """Begin to copy disks, by their names in the domain, into new files that stand alone.
 
     The guest is thawed before this returns, if its agent answers; `settle` sees to it otherwise.
     Raises CONFLICT where it is not the guest that was found.
     """
-    domain = _running(connect, uuid, owner, boot)
+    return begin_job(running(connect, uuid, owner, boot), backup_xml(files), None)
+
+
+def note(domain: Any) -> None:
+    """Say that something is left to undo."""
+    _note(domain, frozen=bool(_noted(domain)))
+
+
+def begin_job(domain: Any, job: str, checkpoint: str | None) -> Began:
+    """As `begin`, for any backup job. One call to libvirt lies between the frost and the thaw."""
+    if domain.jobInfo()[0] != libvirt.VIR_DOMAIN_JOB_NONE:  # it would be waited for, frozen
+        raise BlixardError(Code.CONFLICT, f"libvirt has another job at domain {domain.name()}")
     frozen = bool(_noted(domain))
     freeze = not frozen and _is_thawed(domain)
     _note(domain, frozen=frozen or freeze)
+    thawed = True
     try:
-        if freeze:
-            _freeze(domain)
-        domain.backupBegin(backup_xml(files), None, 0)
+        quiesced = freeze and _freeze(domain)
+        domain.backupBegin(job, checkpoint, 0)
     finally:
         if frozen or freeze:
             try:
                 _thaw(domain)
             except libvirt.libvirtError as error:
-                _log.warning("domain %s is not thawed yet: %s", uuid, error)
+                thawed = False
+                _log.warning("domain %s is not thawed yet: %s", domain.name(), error)
+    return Began(quiesced, thawed)
+
+
+def scratch_file(directory: Path, disk: str) -> Path:
+    """Where a job that is read over NBD keeps what the guest overwrites."""
+    return directory / f"reading-{disk}.qcow2{PARTIAL_SUFFIX}"
 
 
 def backup_xml(files: Mapping[str, str]) -> str:
@@ -127,19 +154,19 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
     Raises CONFLICT where the guest went off or somebody ended the job, FAILED_PRECONDITION where
     it failed.
     """
-    domain = _running(connect, uuid, owner, boot)
+    domain = running(connect, uuid, owner, boot)
     try:
         job = domain.jobStats()
         if job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP:
             return job.get("disk_processed", 0), job.get("disk_total", 0)
         job = domain.jobStats(libvirt.VIR_DOMAIN_JOB_STATS_COMPLETED)
     except libvirt.libvirtError:
-        _running(connect, uuid, owner, boot)  # that it went off says more
+        running(connect, uuid, owner, boot)  # that it went off says more
         raise
     ours = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
     if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
         return None
-    _running(connect, uuid, owner, boot)
+    running(connect, uuid, owner, boot)
     if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
         why = job.get("errmsg", "it does not say why")
         raise BlixardError(
@@ -149,11 +176,14 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
 
 
 def unsettled(connect: Any, /, *, owner: str) -> list[str]:
-    """The UUIDs of our running guests that bear a note."""
+    """The UUIDs of our domains that bear a note, or have a scratch file."""
     found = []
-    for domain in connect.listAllDomains(libvirt.VIR_CONNECT_LIST_DOMAINS_ACTIVE):
+    for domain in connect.listAllDomains():
         try:
-            if _noted(domain) is not None and (mark := mark_of(domain)) and mark.owner == owner:
+            mark = mark_of(domain)
+            if mark is None or mark.owner != owner:
+                continue
+            if _noted(domain) is not None or _scratch_files(mark.directory):
                 found.append(domain.UUIDString())
         except libvirt.libvirtError as error:
             if not is_no_domain(error):
@@ -166,10 +196,11 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool) -> bool:
 
     Raises UNAVAILABLE where the job does not end.
     """
-    domain = _domain(connect, uuid, owner)
-    frozen = None if domain is None else _noted(domain)
-    if frozen is None:
+    found = look_up(connect, uuid, owner)
+    if found is None or found.mark is None:
         return True
+    domain = found.domain
+    frozen = noted = _noted(domain)
     try:
         if frozen:
             _thaw(domain)
@@ -177,15 +208,26 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool) -> bool:
     except libvirt.libvirtError as error:
         _log.warning("domain %s is not thawed yet: %s", uuid, error)
     try:
-        if end:
+        if end and noted is not None:
             _end_job(domain)
-        if end and not frozen:
-            domain.setMetadata(_ELEMENT, None, None, NAMESPACE, _LIVE)
+            if not frozen:
+                domain.setMetadata(_ELEMENT, None, None, NAMESPACE, _LIVE)
     except libvirt.libvirtError:
         if domain.isActive():
             raise
-        return True
+        frozen = False
+    if end:
+        forget_records(domain)
+        try:
+            for file in _scratch_files(found.mark.directory):  # of a host that crashed
+                file.unlink(missing_ok=True)
+        except OSError as error:
+            raise translate_os_error(error, "removing a scratch file") from error
     return not frozen
+
+
+def _scratch_files(directory: str) -> list[Path]:
+    return list(Path(directory).glob(scratch_file(Path(), "*").name))
 
 
 def _domain(connect: Any, uuid: str, owner: str) -> Any:
@@ -193,7 +235,8 @@ def _domain(connect: Any, uuid: str, owner: str) -> Any:
     return None if found is None or found.mark is None else found.domain
 
 
-def _running(connect: Any, uuid: str, owner: str, boot: int) -> Any:
+def running(connect: Any, uuid: str, owner: str, boot: int) -> Any:
+    """The domain; raises CONFLICT unless it is the guest with that number."""
     domain = _domain(connect, uuid, owner)
     if domain is None or domain.ID() != boot:
         raise BlixardError(Code.CONFLICT, f"domain {uuid} went off while its disks were copied")
@@ -245,11 +288,13 @@ def _is_thawed(domain: Any) -> bool:
         return False
 
 
-def _freeze(domain: Any) -> None:
+def _freeze(domain: Any) -> bool:
     try:
         _ask(domain, "guest-fsfreeze-freeze", FREEZE_SECONDS)
     except libvirt.libvirtError as error:
         _log.warning("domain %s is copied as after a power cut: %s", domain.name(), error)
+        return False
+    return True
 
 
 def _thaw(domain: Any) -> None:
@@ -264,7 +309,7 @@ def _has_our_job(domain: Any) -> bool:
         if error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_BACKUP:
             return False
         raise
-    files = (one.get("file", "") for one in job.iterfind("disks/disk/target"))
+    files = (one.get("file", "") for one in job.iterfind("disks/disk/*"))
     return any(file.endswith(f".qcow2{PARTIAL_SUFFIX}") for file in files)
 
 

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import logging
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
-from blixard.vm import cloning, rewriting
+from blixard.vm import bitmap_files, cloning, rewriting
 from blixard.vm.backend import Domain, Overlay, Proceed
 from blixard.vm.cloning import Step, check_room, taken_bytes
 from blixard.vm.copying import copy_file
@@ -19,51 +16,32 @@ from blixard.vm.files import PRIVATE_MODE, commit_partial, partial_path
 from blixard.vm.libvirt import backups
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.backups import Source
-from blixard.vm.libvirt.connection import Connection
+from blixard.vm.libvirt.jobs import Jobs
 from blixard.vm.original import Original
 from blixard.vm.overlay import inspect_overlay
 from blixard.vm.serial import SerialWork
+from blixard.vm.turns import Turn
 
 POLL_SECONDS = 0.25
-SETTLE_AGAIN_SECONDS = 5.0
 LAST_BYTES = 256 << 20
 """With less room than this a job is ended: a guest's write waits for the copy of the old block."""
 
 _SCRATCH = "copy.qcow2"
 
-_log = logging.getLogger(__name__)
-
 
 class Clones:
-    """Copies disks, one clone of a domain after the other, and leaves no guest frozen.
+    """Copies disks, one clone of a domain after the other, and in turn with checkpoints.
 
     :param serial: the domains' turns. One that is off keeps its turn while it is copied, so that a
         start waits; a running one has it only while it is frozen, and can be stopped meanwhile.
     """
 
-    def __init__(
-        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str
-    ) -> None:
-        self._connection = connection
+    def __init__(self, jobs: Jobs, guests: Apart, serial: SerialWork, owner: str) -> None:
+        self._jobs = jobs
         self._guests = guests
         self._serial = serial
         self._owner = owner
         self._copies = SerialWork()
-        self._jobs: set[str] = set()
-        self._settling: asyncio.Task[None] | None = None
-        self._again = False
-
-    def settle(self) -> None:
-        """Undo, in the background, what a daemon or a libvirtd that ended has left at guests."""
-        self._again = True
-        if self._settling is None or self._settling.done():
-            self._settling = spawn(self._settle_all(), name="thaw", on_failure=_defect)
-
-    async def close(self) -> None:
-        """Leave the rest to the next daemon."""
-        if self._settling is not None:
-            self._settling.cancel()
-            await asyncio.wait({self._settling})
 
     async def clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
         """As Backend.clone_disks."""
@@ -72,15 +50,18 @@ class Clones:
     async def _clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
         if await cloning.is_made(domain, inspect_overlay):
             return True
-        await self._settle(original.uuid)  # an earlier job would go on to write these files
+        # An earlier job would go on to write these files.
+        await self._serial.run(original.uuid, self._jobs.settle(original.uuid), cut=True)
         found = await self._look(original)
         root = Path(found.root)
         await asyncio.to_thread(cloning.check_files, root, domain, original, inspect_overlay)
-        way = self._at_rest if original.snapshot or found.boot is None else self._running
-        work = cloning.all_or_none(domain, original, partial(way, domain, original, found, proceed))
-        if original.snapshot or found.boot is not None:
-            return await work
-        return await self._serial.run(original.uuid, work)
+        at_rest = original.snapshot or found.boot is None
+        way = partial(self._at_rest if at_rest else self._running, domain, original, found, proceed)
+        if not at_rest:
+            return await cloning.all_or_none(domain, original, way)
+        async with self._jobs.turns.take(original.uuid):  # a checkpoint writes to the files
+            work = cloning.all_or_none(domain, original, way)
+            return await (work if original.snapshot else self._serial.run(original.uuid, work))
 
     async def _look(self, original: Original) -> Source:
         look = partial(backups.look, original=original, owner=self._owner)
@@ -116,7 +97,7 @@ class Clones:
                 steps.append((size, partial(extract, Path(copy), on)))
                 twice = max(twice, size)
             else:
-                steps.append((size, partial(copy_file, Path(path), Path(copy))))
+                steps.append((size, partial(_copy_anew, Path(path), Path(copy))))
         needed = sum(sizes.values()) + twice
         await asyncio.to_thread(check_room, scratch.parent, needed, original.spare_bytes)
         return await cloning.in_turn(steps, proceed)
@@ -139,7 +120,7 @@ class Clones:
             if path in found.written:
                 files[found.written[path]] = Path(copy)
             else:
-                others.append((sizes[path], partial(copy_file, Path(path), Path(copy))))
+                others.append((sizes[path], partial(_copy_anew, Path(path), Path(copy))))
         assert found.boot is not None
         job = partial(self._job, original.uuid, found.boot, files)
         steps: list[tuple[int, Step]] = [
@@ -154,65 +135,40 @@ class Clones:
         operation = f"copy the disks of domain {uuid}"
         begin = partial(backups.begin, uuid=uuid, owner=self._owner, boot=boot, files=partials)
         progress = partial(backups.progress, uuid=uuid, owner=self._owner, boot=boot)
-        self._jobs.add(uuid)
-        try:
-            call = self._guests.call(operation, begin, timeout_seconds=backups.TIMEOUT_SECONDS)
-            await self._serial.run(uuid, call)
-            self.settle()  # where the agent did not answer the thaw
+
+        async def in_its_turn(turn: Turn) -> None:
+            try:
+                await self._jobs.prepare(uuid, turn)
+                began = await self._guests.call(
+                    operation, begin, timeout_seconds=backups.TIMEOUT_SECONDS
+                )
+            finally:
+                self._jobs.turns.begin(uuid, turn, gives_way=False)
+            if not began.thawed:
+                self._jobs.settle_soon()
+
+        async with self._jobs.turns.take(uuid) as turn:
+            await self._serial.run(uuid, in_its_turn(turn))
             while far := await self._guests.call(operation, progress):
+                turn.check()
                 if not await proceed(*far):
                     return False
                 for directory in {path.parent for path in files.values()}:
                     await asyncio.to_thread(check_room, directory, 0, LAST_BYTES)
                 await asyncio.sleep(POLL_SECONDS)  # libvirt tells of the end, and of no progress
-        finally:
-            self._jobs.discard(uuid)
-            with suppress(BlixardError):
-                await self._settle(uuid)
-            self.settle()
+            turn.check()  # or the job that has ended may be another's
         for path in files.values():
             await in_thread(partial(_take, path))
         return True
 
-    async def _settle(self, uuid: str) -> bool:
-        """Whether the guest is thawed; a job that nobody waits for is ended."""
 
-        async def in_its_turn() -> bool:
-            settle = partial(
-                backups.settle, uuid=uuid, owner=self._owner, end=uuid not in self._jobs
-            )
-            return await self._guests.call(
-                f"thaw domain {uuid}", settle, timeout_seconds=backups.TIMEOUT_SECONDS
-            )
-
-        return await self._serial.run(uuid, in_its_turn(), cut=True)
-
-    async def _settle_all(self) -> None:
-        find = partial(backups.unsettled, owner=self._owner)
-        while self._again:
-            self._again = False
-            try:
-                uuids = await self._connection.call("look for frozen guests", find)
-            except BlixardError as error:
-                if error.code is not Code.UNAVAILABLE:
-                    _log.warning("cannot look for frozen guests: %s", error)
-                continue  # this is called again when libvirtd is back
-            if not all(await asyncio.gather(*map(self._try_to_settle, uuids))):
-                self._again = True
-                await asyncio.sleep(SETTLE_AGAIN_SECONDS)
-
-    async def _try_to_settle(self, uuid: str) -> bool:
-        try:
-            return await self._settle(uuid)
-        except BlixardError as error:
-            _log.warning("what a copy left at domain %s is not undone yet: %s", uuid, error)
-            return False
+async def _copy_anew(source: Path, copy: Path, proceed: Proceed) -> bool:
+    """The bitmaps in a file are of the original's checkpoints."""
+    if whole := await copy_file(source, copy, proceed):
+        await bitmap_files.drop(copy, bitmap_files.ours)
+    return whole
 
 
 def _take(path: Path) -> None:
     partial_path(path).chmod(PRIVATE_MODE)
     commit_partial(path)
-
-
-def _defect(error: BaseException) -> None:
-    _log.error("thawing guests failed on a defect", exc_info=error)

@@ -6,10 +6,12 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
-from blixard.vm import volume_files
+from blixard.model.errors import BlixardError, Code
+from blixard.vm import bitmap_files, volume_files
 from blixard.vm.check import check_path, check_size, check_uuid
 from blixard.vm.libvirt import domains
 from blixard.vm.libvirt.apart import Apart
+from blixard.vm.libvirt.readings import Readings
 from blixard.vm.overlay import grow_overlay
 from blixard.vm.serial import SerialWork, uninterrupted
 
@@ -19,6 +21,7 @@ class DiskCalls:
 
     _guests: Apart
     _serial: SerialWork
+    _readings: Readings
     _owner: str
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
@@ -43,11 +46,16 @@ class DiskCalls:
             await uninterrupted(self._grow_volume(file, size_bytes, uuid))
 
     async def remove_volume(self, path: str) -> None:
+        await self._readings.before_writing(path)
         await asyncio.to_thread(volume_files.remove_volume, Path(check_path("path", path)))
 
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
         grow = partial(domains.grow_disk, uuid=uuid, owner=self._owner, size_bytes=size_bytes)
         operation = f"grow the disk of domain {uuid}"
+        short = partial(domains.is_shorter, uuid=uuid, owner=self._owner, size_bytes=size_bytes)
+        if not await self._guests.call(operation, short):
+            return
+        await self._readings.before_change(uuid, "a disk grows")
         if path := await self._guests.call(operation, grow):
             await grow_overlay(Path(path), size_bytes)
 
@@ -55,6 +63,11 @@ class DiskCalls:
         if await asyncio.to_thread(volume_files.usable_size, path) >= size_bytes:
             return
         if uuid:
+            try:
+                await self._readings.before_change(uuid, "a disk grows")
+            except BlixardError as error:
+                if error.code is not Code.NOT_FOUND:
+                    raise
             grow = partial(
                 domains.grow_volume,
                 uuid=uuid,
@@ -64,4 +77,6 @@ class DiskCalls:
             )
             if await self._guests.call(f"grow the volume {path}", grow):
                 return
+        await self._readings.before_writing(str(path))
+        await bitmap_files.drop(path, bitmap_files.broken)
         await grow_overlay(path, size_bytes)

@@ -125,20 +125,26 @@ def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
     _let_go_on(domain)
 
 
-def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str:
-    """Make the root disk of a guest that is on so long.
-
-    Returns the path of the disk where the guest is off and that is left to do; else ''.
-    """
-    domain = our_domain(connect, uuid, owner)
-    definition = definition_of(domain)
+def is_shorter(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bool:
+    """Whether the root disk is; raises FAILED_PRECONDITION where that cannot be told."""
+    definition = definition_of(our_domain(connect, uuid, owner))
     size = disk_size(definition)
     if size is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"the disk {definition.disk_path!r} is missing or damaged"
         )
-    if size >= size_bytes:
+    return size < size_bytes
+
+
+def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str:
+    """Make the root disk of a guest that is on so long.
+
+    Returns the path of the disk where the guest is off and that is left to do; else ''.
+    """
+    if not is_shorter(connect, uuid=uuid, owner=owner, size_bytes=size_bytes):
         return ""
+    domain = our_domain(connect, uuid, owner)
+    definition = definition_of(domain)
     if domain.isActive():
         flags = libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES
         _unless_so(

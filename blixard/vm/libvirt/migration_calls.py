@@ -25,6 +25,7 @@ from blixard.vm.libvirt.departure import Departure
 from blixard.vm.libvirt.networks import prepare
 from blixard.vm.libvirt.nics_xml import card, kept_addresses
 from blixard.vm.libvirt.offline_calls import OfflineCalls
+from blixard.vm.libvirt.readings import Readings
 from blixard.vm.migrating import Berth, Pace, Sent, Sockets
 from blixard.vm.network_table import NetworkTable
 from blixard.vm.overlay import ensure_overlay
@@ -44,6 +45,7 @@ class MigrationCalls(OfflineCalls):
     _guests: Apart
     _ends: Apart
     _serial: SerialWork
+    _readings: Readings
     _owner: str
     _uri: str
     _call_timeout_seconds: float
@@ -76,13 +78,16 @@ class MigrationCalls(OfflineCalls):
         told: Callable[[Sent], None],
     ) -> bool:
         check_uuid(uuid)
-        if berth.live:
-            work = self._send_guest(uuid, berth, sockets, pace, told)
-        else:
+
+        async def in_its_turn() -> bool:
+            await self._readings.before_change(uuid, "the domain moves to another host")
+            if berth.live:
+                return await self._send_guest(uuid, berth, sockets, pace, told)
             parting = Parting(pace, told)
             files = self._send_files(uuid, berth, sockets, parting)
-            work = self._under_way(uuid, parting, files)
-        return await self._serial.run(uuid, work, cut=True)
+            return await self._under_way(uuid, parting, files)
+
+        return await self._serial.run(uuid, in_its_turn(), cut=True)
 
     async def set_pace(self, uuid: str, pace: Pace) -> None:
         if (departure := self._departures.get(check_uuid(uuid))) is not None:

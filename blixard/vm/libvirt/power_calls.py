@@ -11,6 +11,7 @@ from blixard.vm.libvirt import domains, lookup
 from blixard.vm.libvirt.agent_watch import AgentWatch
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.connection import Connection
+from blixard.vm.libvirt.readings import Readings
 from blixard.vm.network_table import NetworkTable
 from blixard.vm.serial import SerialWork
 
@@ -27,13 +28,21 @@ class PowerCalls:
     _guests: Apart
     _ends: Apart
     _serial: SerialWork
+    _readings: Readings
     _owner: str
     _networks: NetworkTable
     _watch: AgentWatch
 
     async def start(self, uuid: str) -> None:
-        boot = partial(domains.start, networks=self._networks)
-        await self._in_turn(self._guests, f"start domain {uuid}", uuid, boot)
+        boot = partial(
+            domains.start, uuid=check_uuid(uuid), owner=self._owner, networks=self._networks
+        )
+
+        async def in_its_turn() -> None:
+            await self._readings.free_files(uuid, "the guest is started")
+            await self._guests.call(f"start domain {uuid}", boot)
+
+        await self._serial.run(uuid, in_its_turn())
 
     async def shutdown(self, uuid: str) -> None:
         operation = f"shut down domain {uuid}"

@@ -9,6 +9,8 @@ from blixard.vm.libvirt import snapshots
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.connection import Connection
 from blixard.vm.libvirt.domains import Function
+from blixard.vm.libvirt.jobs import Jobs
+from blixard.vm.libvirt.readings import Readings
 from blixard.vm.network_table import NetworkTable
 from blixard.vm.serial import SerialWork
 from blixard.vm.snapshots import SeenSnapshot, check_order, check_snapshot
@@ -21,6 +23,8 @@ class SnapshotCalls:
     _guests: Apart
     _memories: Apart
     _serial: SerialWork
+    _readings: Readings
+    jobs: Jobs
     _owner: str
     _networks: NetworkTable
 
@@ -47,14 +51,19 @@ class SnapshotCalls:
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
         named = check_snapshot(name)
         act = partial(snapshots.revert, name=named, run=run, networks=self._networks)
-        await self._long(f"revert domain {uuid} to snapshot {name!r}", uuid, act)
+        await self._long(f"revert domain {uuid} to snapshot {name!r}", uuid, act, back_to=name)
 
-    async def _long(self, operation: str, uuid: str, function: Function) -> None:
-        check_uuid(uuid)
-        call = self._memories.call(
-            operation,
-            partial(function, uuid=uuid, owner=self._owner),
-            timeout_seconds=snapshots.TIMEOUT_SECONDS,
-        )
+    async def _long(
+        self, operation: str, uuid: str, function: Function, *, back_to: str = ""
+    ) -> None:
+        act = partial(function, uuid=check_uuid(uuid), owner=self._owner)
+
+        async def in_its_turn() -> None:
+            if back_to:
+                await self._readings.before_revert(uuid, back_to)
+            else:
+                await self.jobs.make_way(uuid, "a snapshot is taken or deleted")
+            await self._memories.call(operation, act, timeout_seconds=snapshots.TIMEOUT_SECONDS)
+
         # A daemon that ends does not wait for it: libvirtd finishes it, and the next one sees that.
-        await self._serial.run(uuid, call, cut=True)
+        await self._serial.run(uuid, in_its_turn(), cut=True)

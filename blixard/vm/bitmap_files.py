@@ -1,0 +1,83 @@
+"""The bitmaps in a qcow2 file that no guest has: each records what was written since it was added.
+
+QEMU marks them as in use while it may write to the file, and stores them when it closes that. One
+that is still marked was left by a process that was killed, and says nothing.
+
+Source: QEMU, docs/interop/qcow2.txt, "Bitmaps extension" and "Bitmap directory".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import struct
+from collections.abc import Callable
+from pathlib import Path
+
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import image_sandbox
+from blixard.vm.checkpoints import BLOCK_BYTES
+from blixard.vm.files import fsync_path, translate_os_error
+from blixard.vm.qcow2 import HEADER_READ_BYTES, bitmap_directory
+from blixard.vm.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, lent, lone_qcow2, run_on
+from blixard.vm.readings import chain_of
+
+Which = Callable[[str, bool], bool]
+"""Chooses bitmaps by their names, and by whether they have recorded every write."""
+
+_ENTRY = struct.Struct(">12xI2xHI")  # flags, length of the name, length of what is before it
+_IN_USE, _RECORDING = 1, 2
+_DIRECTORY_BYTES_MAX = 1 << 20
+
+
+def broken(name: str, whole: bool) -> bool:
+    """Ours that say nothing. QEMU neither grows nor moves a disk that has one."""
+    return not whole and ours(name, whole)
+
+
+def ours(name: str, whole: bool) -> bool:
+    """Those of checkpoints."""
+    return bool(chain_of(name))
+
+
+def bitmaps_in(path: Path) -> dict[str, bool]:
+    """Whether each has recorded every write, by name; none of a file that is missing. Blocks."""
+    try:
+        with path.open("rb") as file:
+            count, offset, length = bitmap_directory(file.read(HEADER_READ_BYTES))
+            directory = os.pread(file.fileno(), min(length, _DIRECTORY_BYTES_MAX), offset)
+        found, at = {}, 0
+        for _ in range(count):
+            flags, name_bytes, before = _ENTRY.unpack_from(directory, at)
+            start = at + _ENTRY.size + before
+            name = directory[start : start + name_bytes].decode(errors="replace")
+            found[name] = flags & (_IN_USE | _RECORDING) == _RECORDING
+            at = (start + name_bytes + 7) // 8 * 8
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        raise translate_os_error(error, f"reading {path}") from error
+    except (ValueError, OverflowError, struct.error) as error:
+        message = f"{path} is damaged or not a disk of ours: {error}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message) from error
+    return found
+
+
+async def add(path: Path, name: str) -> None:
+    """Raises as blixard.vm.qemu_img.run_on."""
+    await _change(path, name, "--add", "-g", str(BLOCK_BYTES))
+
+
+async def drop(path: Path, which: Which) -> None:
+    """Durably. Raises as blixard.vm.qemu_img.run_on."""
+    for name, whole in (await asyncio.to_thread(bitmaps_in, path)).items():
+        if which(name, whole):
+            await _change(path, name, "--remove")
+
+
+async def _change(path: Path, name: str, *words: str) -> None:
+    sandbox = image_sandbox()
+    async with lent(path, sandbox) as fd:
+        arguments = ("bitmap", *words, "--", lone_qcow2(fd), name)
+        await run_on(path, fd, arguments, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
+    await asyncio.to_thread(fsync_path, path)

@@ -1,0 +1,41 @@
+"""The libvirt backend's part that reads and writes disks. See blixard.vm.checkpoints."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+
+from blixard.vm.backend import Overlay
+from blixard.vm.check import check_path, check_size, check_uuid
+from blixard.vm.checkpoints import DiskWriter, Reading
+from blixard.vm.libvirt import nbd_files
+from blixard.vm.libvirt.readings import Readings
+from blixard.vm.readings import check_chain
+
+
+class CheckpointCalls:
+    """A base of LibvirtBackend, which sets the attributes."""
+
+    _readings: Readings
+
+    def checkpoint(
+        self, uuid: str, *, chain: str, since: str = ""
+    ) -> AbstractAsyncContextManager[Reading]:
+        return self._readings.checkpoint(check_uuid(uuid), check_chain(chain), since)
+
+    async def chains(self, uuid: str) -> frozenset[str]:
+        return await self._readings.chains(check_uuid(uuid))
+
+    async def end_chain(self, uuid: str, chain: str) -> None:
+        await self._readings.end_chain(check_uuid(uuid), check_chain(chain))
+
+    @asynccontextmanager
+    async def write_disk(
+        self, path: str, size_bytes: int, *, base: Overlay | None = None
+    ) -> AsyncIterator[DiskWriter]:
+        file = Path(check_path("path", path))
+        check_size("size_bytes", size_bytes)
+        await self._readings.before_writing(path)
+        async with nbd_files.written(file, size_bytes, base) as writer:
+            yield writer

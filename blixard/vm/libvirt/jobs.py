@@ -1,0 +1,126 @@
+"""Who reads a domain's disks, clone or checkpoint, and the undoing of what a reader has left."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError, Code
+from blixard.vm import migration_sockets
+from blixard.vm.libvirt import backups
+from blixard.vm.libvirt.apart import Apart
+from blixard.vm.libvirt.connection import Connection
+from blixard.vm.migrating import Sockets
+from blixard.vm.serial import SerialWork
+from blixard.vm.turns import Turn, Turns
+
+SETTLE_AGAIN_SECONDS = 5.0
+
+_log = logging.getLogger(__name__)
+
+
+class Jobs:
+    """Lets one backup job run at a domain, and leaves no guest frozen.
+
+    `host_root` is where this process finds libvirtd's ``/``.
+    """
+
+    def __init__(
+        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str
+    ) -> None:
+        self.turns = Turns()
+        self.host_root = ""
+        self._connection = connection
+        self._guests = guests
+        self._serial = serial
+        self._owner = owner
+        self._wanted: set[str] = set()
+        self._undoing = SerialWork()
+        self._settling: asyncio.Task[None] | None = None
+        self._again = False
+        self._closed = False
+
+    def open(self) -> None:
+        """Undo what an earlier daemon has left."""
+        self._closed = False
+        self.settle_soon()
+
+    async def close(self) -> None:
+        """End the readings, and leave the rest to the next daemon."""
+        self._closed = True
+        if self._settling is not None:
+            self._settling.cancel()
+            await asyncio.wait({self._settling})
+        await self.turns.end_all("the daemon ends")
+
+    def sockets(self, uuid: str, name: str = "any") -> Sockets:
+        """Where a domain's job listens, as this process finds it: see migration_sockets."""
+        named = migration_sockets.sockets_of(name, f"reading {uuid}")
+        paths = {field: getattr(named, field) for field in named.__struct_fields__}
+        return Sockets(**{field: self.host_root + path for field, path in paths.items()})
+
+    async def prepare(self, uuid: str, turn: Turn) -> None:
+        """Before a job begins, in the domain's serial work. It is undone when the turn ends."""
+        await self.settle(uuid)
+        self._wanted.add(uuid)
+        turn.undo.push_async_callback(self._undo, uuid)
+
+    async def make_way(self, uuid: str, why: str) -> None:
+        """Leave no reading and no job at a domain. In its serial work, so that none begins."""
+        await self.turns.end(uuid, why)
+        await self.settle(uuid)
+
+    async def settle(self, uuid: str) -> bool:
+        """Whether the guest is thawed; a job that nobody waits for is ended."""
+        return await self._undoing.run(uuid, self._settle(uuid), cut=True)
+
+    def settle_soon(self) -> None:
+        """Undo, in the background, what a daemon or a libvirtd that ended has left at guests."""
+        self._again = True
+        if not self._closed and (self._settling is None or self._settling.done()):
+            self._settling = spawn(self._settle_all(), name="thaw", on_failure=_defect)
+
+    async def _settle(self, uuid: str) -> bool:
+        end = uuid not in self._wanted
+        settle = partial(backups.settle, uuid=uuid, owner=self._owner, end=end)
+        thawed = await self._guests.call(
+            f"thaw domain {uuid}", settle, timeout_seconds=backups.TIMEOUT_SECONDS
+        )
+        sockets = self.sockets(uuid)
+        if end and Path(sockets.disks).parent.exists():  # on a tmpfs
+            migration_sockets.remove(sockets)
+        return thawed
+
+    async def _undo(self, uuid: str) -> None:
+        self._wanted.discard(uuid)
+        if not await self._try_to_settle(uuid):
+            self.settle_soon()
+
+    async def _settle_all(self) -> None:
+        find = partial(backups.unsettled, owner=self._owner)
+        while self._again:
+            self._again = False
+            try:
+                uuids = await self._connection.call("look for frozen guests", find)
+            except BlixardError as error:
+                if error.code is not Code.UNAVAILABLE:
+                    _log.warning("cannot look for frozen guests: %s", error)
+                continue  # this is called again when libvirtd is back
+            in_turn = (self._serial.run(one, self._try_to_settle(one), cut=True) for one in uuids)
+            if not all(await asyncio.gather(*in_turn)):
+                self._again = True
+                await asyncio.sleep(SETTLE_AGAIN_SECONDS)
+
+    async def _try_to_settle(self, uuid: str) -> bool:
+        try:
+            return await self.settle(uuid)
+        except BlixardError as error:
+            _log.warning("what a copy left at domain %s is not undone yet: %s", uuid, error)
+            return False
+
+
+def _defect(error: BaseException) -> None:
+    _log.error("thawing guests failed on a defect", exc_info=error)

@@ -1,0 +1,212 @@
+"""Disks that no guest has, served by qemu-nbd in the sandbox that qemu-img has.
+
+Its socket has lost its name before it starts, so nobody but this process reaches it. It ends when
+its last connection does, and with this process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import json
+import os
+import shutil
+import socket
+import tempfile
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import Ended, Limits, fd_path, image_sandbox
+from blixard.vm import bitmap_files, volume_files
+from blixard.vm.backend import Overlay
+from blixard.vm.checkpoints import DiskWriter
+from blixard.vm.files import fsync_path, make_directory, translate_os_error
+from blixard.vm.libvirt.nbd import Nbd, dial
+from blixard.vm.overlay import ensure_overlay, grow_overlay, read_header
+from blixard.vm.qcow2 import Qcow2Header
+from blixard.vm.qemu_img import METADATA_BYTES, failed, lent
+from blixard.vm.readings import check_part
+from blixard.vm.serial import uninterrupted
+
+QEMU_NBD = "qemu-nbd"
+
+_SECONDS = 7 * 86_400  # its user decides
+_END_SECONDS = 60.0
+_FIRST_FREE_FD = 10
+# qemu-nbd takes a socket only as systemd hands one over: as descriptor 3, with its own process id.
+_ACTIVATED = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </dev/null'
+
+
+@asynccontextmanager
+async def served(
+    path: Path, contexts: Sequence[str], *options: str
+) -> AsyncIterator[tuple[Nbd, ...]]:
+    """Connections to a qcow2 file and the image below it, one for each context.
+
+    Raises as blixard.vm.qemu_img.run_on.
+    """
+    header = await _header(path)
+    program = shutil.which(QEMU_NBD)
+    if program is None:
+        message = f"{QEMU_NBD} is not installed on this host: install the package qemu-utils"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    async with AsyncExitStack() as stack:
+        try:
+            door, ways = _door(len(contexts))
+            stack.callback(door.close)
+            links = tuple(Nbd(way, str(path)) for way in ways)
+            for link in links:
+                stack.push_async_callback(link.close)
+            base = _base(stack, header)
+        except OSError as error:
+            raise translate_os_error(error, f"opening {path}") from error
+        # The file is the sandbox's only until qemu-nbd has opened it.
+        async with lent(path, image_sandbox()) as low:
+            fd = _kept(stack, low)
+            words = (f"--shared={len(links)}", *options, _named(fd, base, header.backing_format))
+            server = _start(program, words, door, [fd, *base], header.size_bytes)
+            stack.push_async_callback(lambda: uninterrupted(_end(server, links)))
+            try:
+                for link, context in zip(links, contexts, strict=True):
+                    await link.open("", context)
+            except BlixardError:
+                await _check(server, links, fd, path)
+                raise
+        yield links
+        await _check(server, links, fd, path)
+
+
+@asynccontextmanager
+async def written(path: Path, size_bytes: int, base: Overlay | None) -> AsyncIterator[DiskWriter]:
+    """See Checkpoints.write_disk. Bitmaps in the file record what is written."""
+    try:
+        await uninterrupted(_make(path, size_bytes, base))
+        async with served(path, ("",), "--discard=unmap") as (link,):
+            yield _Writer(link)
+            await link.flush()
+        await in_thread(lambda: fsync_path(path))
+    except BlixardError as error:
+        if error.code is Code.CONFLICT and str(path) in error.message:
+            raise BlixardError(Code.UNAVAILABLE, error.message) from error
+        raise
+
+
+class _Writer:
+    def __init__(self, link: Nbd) -> None:
+        self._link = link
+
+    async def write(self, offset: int, data: bytes | memoryview) -> None:
+        check_part(offset, len(data), self._link.size_bytes)
+        await self._link.write(offset, data)
+
+    async def zero(self, offset: int, length: int) -> None:
+        check_part(offset, length, self._link.size_bytes, most=self._link.size_bytes)
+        await self._link.zero(offset, length)
+
+
+async def _make(path: Path, size_bytes: int, base: Overlay | None) -> None:
+    if base is None:
+        await volume_files.create_volume(path, size_bytes)
+        had = await asyncio.to_thread(volume_files.usable_size, path)
+    else:
+        try:
+            await asyncio.to_thread(make_directory, path.parent)
+            header = await asyncio.to_thread(read_header, path)
+            had = size_bytes if header is None else header.size_bytes
+            await ensure_overlay(replace(base, path=str(path), size_bytes=max(had, size_bytes)))
+        except OSError as error:
+            raise translate_os_error(error, f"making {path}") from error
+    if had < size_bytes:
+        await bitmap_files.drop(path, bitmap_files.broken)
+        await grow_overlay(path, size_bytes)
+
+
+async def _header(path: Path) -> Qcow2Header:
+    header = await asyncio.to_thread(read_header, path)
+    if header is None:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} is missing")
+    if header.backing_path and header.backing_format not in {"raw", "qcow2"}:
+        message = f"{path} is not a disk of ours: it does not state the format of its image"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    return header
+
+
+def _door(count: int) -> tuple[socket.socket, list[socket.socket]]:
+    """A socket that listens, and so many connections that wait at it."""
+    door = socket.socket(socket.AF_UNIX)
+    with tempfile.TemporaryDirectory(prefix="blixard-nbd-") as directory:
+        # By descriptor: the name of a socket has little room, and TMPDIR may be long.
+        fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            door.bind(name := f"/proc/self/fd/{fd}/door")
+            door.listen(count)
+            return door, [dial(name) for _ in range(count)]
+        finally:
+            os.close(fd)
+
+
+def _kept(stack: AsyncExitStack, fd: int) -> int:
+    """The same file for as long as the stack, under a number that the socket does not need."""
+    high = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FREE_FD)
+    stack.callback(os.close, high)
+    return high
+
+
+def _base(stack: AsyncExitStack, header: Qcow2Header) -> list[int]:
+    if not header.backing_path:
+        return []
+    fd = os.open(header.backing_path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        return [_kept(stack, fd)]
+    finally:
+        os.close(fd)
+
+
+def _named(fd: int, base: Sequence[int], base_format: str) -> str:
+    """What makes QEMU open these descriptors, and no file that a header names."""
+
+    def node(fd: int, format_: str, backing: object) -> dict[str, object]:
+        file = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
+        return {**file, "backing": backing} if format_ == "qcow2" else {**file}
+
+    below = node(base[0], base_format, None) if base else None
+    return f"json:{json.dumps(node(fd, 'qcow2', below))}"
+
+
+def _start(
+    program: str, words: Sequence[str], door: socket.socket, fds: Sequence[int], size_bytes: int
+) -> asyncio.Task[Ended]:
+    most = os.fstat(fds[0]).st_size + size_bytes + size_bytes // 64 + METADATA_BYTES
+    limits = Limits(wall_seconds=_SECONDS, cpu_seconds=_SECONDS, file_bytes=most)
+    arguments = ("-c", _ACTIVATED, program, *words)
+    run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=door.fileno())
+    # The loop's own create_task: awaited on every path, so its failure is always seen.
+    server = asyncio.get_running_loop().create_task(run)
+    server.add_done_callback(lambda _: door.close())  # or a handshake would wait for the dead
+    return server
+
+
+async def _end(server: asyncio.Task[Ended], links: Sequence[Nbd]) -> None:
+    """It closes the file in order, with its bitmaps, once nobody is connected."""
+    for link in links:
+        await link.close()
+    await asyncio.wait({server}, timeout=_END_SECONDS)
+    server.cancel()
+    await asyncio.wait({server})
+
+
+async def _check(server: asyncio.Task[Ended], links: Sequence[Nbd], fd: int, path: Path) -> None:
+    """End it, and raise what it says if it failed."""
+    await uninterrupted(_end(server, links))
+    if server.cancelled() or isinstance(server.exception(), TimeoutError):
+        raise BlixardError(Code.UNAVAILABLE, f"{QEMU_NBD} did not let go of {path} in time")
+    if isinstance(error := server.exception(), OSError):
+        raise translate_os_error(error, f"starting {QEMU_NBD}") from error
+    if (ended := server.result()).status:
+        said = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise failed(QEMU_NBD, ended.status, said)

@@ -1,0 +1,313 @@
+"""Checkpoints of the libvirt backend. Why so: docs/decisions/062-checkpoints.md."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, Code
+from blixard.vm import bitmap_files, boot_state, migration_sockets
+from blixard.vm.backend import Domain
+from blixard.vm.bitmap_files import Which
+from blixard.vm.checkpoints import Reading
+from blixard.vm.copying import IS_SAVED, not_to_copy
+from blixard.vm.files import translate_os_error
+from blixard.vm.libvirt import backups, bitmaps, migration, nbd, nbd_files, pulling
+from blixard.vm.libvirt.apart import Apart
+from blixard.vm.libvirt.bitmaps import SeenDisk, Survey
+from blixard.vm.libvirt.disk_readers import Naming, NbdReader, unchanged
+from blixard.vm.libvirt.jobs import Jobs
+from blixard.vm.libvirt.nbd import Nbd
+from blixard.vm.readings import Taken, chain_of, new_checkpoint
+from blixard.vm.serial import SerialWork
+from blixard.vm.turns import Turn
+
+LAST_BYTES = 256 << 20
+"""With less room than this, or than a twentieth of a small file system, no scratch file grows:
+a guest's write fails where the old block cannot be copied."""
+LOOK_SECONDS = 0.1
+_LOOKS_AHEAD = 10
+
+_log = logging.getLogger(__name__)
+
+
+class Readings:
+    """Takes checkpoints, and keeps the bitmaps right through what else is done to a domain.
+
+    :param tpm_file: where the state of a domain's TPM is, by its uuid.
+    """
+
+    def __init__(
+        self,
+        jobs: Jobs,
+        guests: Apart,
+        serial: SerialWork,
+        owner: str,
+        tpm_file: Callable[[str], Path],
+    ) -> None:
+        self._jobs = jobs
+        self._guests = guests
+        self._serial = serial
+        self._owner = owner
+        self._tpm_file = tpm_file
+        self._read: dict[str, Survey] = {}
+
+    @asynccontextmanager
+    async def checkpoint(self, uuid: str, chain: str, since: str) -> AsyncIterator[Reading]:
+        """As Checkpoints.checkpoint."""
+        since = since if chain_of(since) == chain else ""
+        async with self._jobs.turns.take(uuid) as turn:
+            taken, readers = await self._serial.run(uuid, self._take(uuid, chain, since, turn))
+            try:
+                for reader in readers:
+                    await reader.find_extents()
+            except BlixardError:
+                turn.check()
+                raise
+            yield taken
+
+    async def chains(self, uuid: str) -> frozenset[str]:
+        """As Checkpoints.chains."""
+        look = partial(bitmaps.survey, uuid=uuid, owner=self._owner)
+        found = await self._serial.run(
+            uuid, self._guests.call(f"look at the disks of domain {uuid}", look), cut=True
+        )
+        return frozenset(chain_of(name) for disk in found.disks for name in disk.bitmaps) - {""}
+
+    async def end_chain(self, uuid: str, chain: str) -> None:
+        """As Checkpoints.end_chain."""
+
+        async def end() -> None:
+            await self._jobs.settle(uuid)
+            await self._drop(uuid, lambda name, _: chain_of(name) == chain)
+
+        if chain in await self.chains(uuid):
+            async with self._jobs.turns.take(uuid):
+                await self._serial.run(uuid, end())
+
+    async def before_change(self, uuid: str, why: str) -> None:
+        """Before disks move or grow; in the domain's serial work, as all that follows here."""
+        await self._jobs.make_way(uuid, why)
+        await self._drop(uuid, bitmap_files.broken)
+
+    async def before_revert(self, uuid: str, snapshot: str) -> None:
+        """A revert changes disks past their bitmaps. The root disk's go first, and without them
+        those of the volumes do not count.
+        """
+        look = partial(bitmaps.written_in, uuid=uuid, owner=self._owner, snapshot=snapshot)
+        written = await self._guests.call(f"look at snapshot {snapshot!r} of domain {uuid}", look)
+        if written is None:
+            return
+        await self._jobs.make_way(uuid, "the domain goes back to a snapshot")
+        found = await self._drop(uuid, bitmap_files.ours)
+        for path in set(written) - {disk.path for disk in found.disks}:
+            await bitmap_files.drop(Path(path), bitmap_files.ours)
+
+    async def free_files(self, uuid: str, why: str) -> None:
+        """End the reading of a domain that is off: qemu-nbd keeps others from writing."""
+        if (found := self._read.get(uuid)) is not None and found.boot is None:
+            await self._jobs.turns.end(uuid, why)
+
+    async def before_plugs(self, domain: Domain, *, on: bool) -> None:
+        """Before a guest, or with `on` False a domain that is off, gets these volumes."""
+        found = self._read.get(domain.uuid)
+        if found is None or on != (found.boot is not None):
+            return
+        if {disk.path for disk in found.disks[1:]} != {disk.path for disk in domain.disks}:
+            await self._jobs.make_way(domain.uuid, "a volume is plugged in or out")
+
+    async def before_writing(self, path: str) -> None:
+        """Before a file of a domain that is off is changed."""
+        for uuid, found in tuple(self._read.items()):
+            if found.boot is None and any(disk.path == path for disk in found.disks):
+                await self._jobs.turns.end(uuid, "one of them is changed")
+
+    async def _drop(self, uuid: str, which: Which) -> Survey:
+        drop = partial(bitmaps.drop_live, uuid=uuid, owner=self._owner, which=which)
+        found = await self._guests.call(f"drop bitmaps of domain {uuid}", drop)
+        for disk in found.disks if found.boot is None else ():
+            if any(which(*one) for one in disk.bitmaps.items()):
+                await bitmap_files.drop(Path(disk.path), which)
+        return found
+
+    async def _take(
+        self, uuid: str, chain: str, since: str, turn: Turn
+    ) -> tuple[Reading, list[NbdReader]]:
+        def outdated(name: str, whole: bool) -> bool:
+            older = chain_of(name) == chain and name != since
+            return older or bitmap_files.broken(name, whole)
+
+        turn.undo.callback(self._read.pop, uuid, None)  # last: the files are free only then
+        try:
+            await self._jobs.prepare(uuid, turn)
+            found = await self._drop(uuid, outdated)
+            if found.saved:
+                raise not_to_copy(uuid, IS_SAVED)
+            name = new_checkpoint(chain)
+            namings = await asyncio.to_thread(_namings, found, since, name)
+            if found.boot is None:
+                quiesced, readers = True, await _at_rest(found, name, since, namings, turn)
+            else:
+                quiesced, readers = await self._running(uuid, found, name, since, namings, turn)
+            state = await asyncio.to_thread(self._boot_state, uuid, found)
+        except BaseException:
+            await turn.end("it could not begin")  # before anybody else works on the domain
+            raise
+        self._read[uuid] = found
+        self._jobs.turns.begin(uuid, turn)
+        watch = spawn(_watch(turn, found, readers[0].link), name="reading", on_failure=_defect)
+        turn.undo.callback(watch.cancel)
+        taken = Taken(
+            checkpoint=name,
+            quiesced=quiesced,
+            root=readers[0],
+            volumes={
+                disk.path: one for disk, one in zip(found.disks[1:], readers[1:], strict=True)
+            },
+            boot_state=state,
+            wanted=turn.wanted,
+        )
+        return taken, readers
+
+    async def _running(
+        self,
+        uuid: str,
+        found: Survey,
+        name: str,
+        since: str,
+        namings: Mapping[str, Naming],
+        turn: Turn,
+    ) -> tuple[bool, list[NbdReader]]:
+        if (lacking := -await asyncio.to_thread(_spare_bytes, found.directory)) > 0:
+            raise BlixardError(
+                Code.RESOURCE_EXHAUSTED,
+                f"{found.directory} has no room for what the guest overwrites while its disks are "
+                f"read: free at least {(lacking >> 20) + 1} MiB there",
+            )
+        sockets = self._jobs.sockets(uuid, found.name)
+        uid, gid = await self._guests.call("tell who runs guests", migration.process_owner)
+        await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
+        begin = partial(
+            pulling.begin,
+            uuid=uuid,
+            owner=self._owner,
+            found=found,
+            checkpoint=name,
+            since=since,
+            incremental={disk for disk, naming in namings.items() if naming is Naming.CHANGED},
+            socket=sockets.disks.removeprefix(self._jobs.host_root),
+        )
+        began = await self._guests.call(
+            f"take a checkpoint of domain {uuid}", begin, timeout_seconds=backups.TIMEOUT_SECONDS
+        )
+        if not began.thawed:
+            self._jobs.settle_soon()
+
+        async def link(disk: SeenDisk, export: str, context: str) -> Nbd:
+            try:
+                made = Nbd(await asyncio.to_thread(nbd.dial, sockets.disks), disk.path)
+            except OSError as error:
+                raise bitmaps.went_off(uuid) from error
+            turn.undo.push_async_callback(made.close)
+            await made.open(export, context)
+            return made
+
+        readers = []
+        for disk in found.disks:
+            naming, marks = namings[disk.name], None
+            if naming is Naming.CHANGED:
+                marks = await link(disk, disk.name, nbd.dirty_in(pulling.CHANGES))
+            elif naming is Naming.OWN:
+                marks = await link(disk, pulling.OVERLAY, nbd.DEPTH)
+            data = await link(disk, disk.name, nbd.ALLOCATION)
+            readers.append(NbdReader(data, marks, naming, turn))
+        await asyncio.to_thread(migration_sockets.remove, sockets)  # nobody else is to come
+        return began.quiesced, readers
+
+    def _boot_state(self, uuid: str, found: Survey) -> BootState:
+        variables = boot_state.read(Path(found.variables) if found.variables else None)
+        return BootState(variables=variables, tpm=boot_state.read(self._tpm_file(uuid)))
+
+
+def _namings(found: Survey, since: str, checkpoint: str) -> dict[str, Naming]:
+    """By the disks' names. Blocks."""
+    root, *volumes = found.disks
+    goes_on = root.bitmaps.get(since, False)
+    only_read = [disk.path for disk in volumes if disk.read_only]
+    same = unchanged(found.directory, only_read, since, checkpoint)
+    namings = {root.name: Naming.CHANGED if goes_on else Naming.OWN}
+    for disk in volumes:
+        if goes_on and disk.bitmaps.get(since, False):
+            namings[disk.name] = Naming.CHANGED
+        else:
+            namings[disk.name] = Naming.NONE if goes_on and disk.path in same else Naming.DATA
+    return namings
+
+
+async def _at_rest(
+    found: Survey, name: str, since: str, namings: Mapping[str, Naming], turn: Turn
+) -> list[NbdReader]:
+    servers = AsyncExitStack()
+    turn.undo.push_async_callback(_stop, servers)
+    readers = []
+    for disk in found.disks:
+        path, naming = Path(disk.path), namings[disk.name]
+        if not disk.read_only:
+            await bitmap_files.add(path, name)
+        contexts, options = [nbd.ALLOCATION], ["--read-only"]
+        if naming is Naming.CHANGED:
+            contexts.append(nbd.dirty_in(since))
+            options.append(f"--bitmap={since}")
+        elif naming is Naming.OWN:
+            contexts.append(nbd.DEPTH)
+            options.append("--allocation-depth")
+        data, *marks = await servers.enter_async_context(nbd_files.served(path, contexts, *options))
+        readers.append(NbdReader(data, marks[0] if marks else None, naming, turn))
+    return readers
+
+
+async def _stop(servers: AsyncExitStack) -> None:
+    try:
+        await servers.aclose()
+    except BlixardError as error:
+        _log.warning("at the end of a reading: %s", error)  # what it had read was right
+
+
+async def _watch(turn: Turn, found: Survey, link: Nbd) -> None:
+    """End a reading whose QEMU is gone, or whose scratch files are about to fill the disk."""
+    why = "QEMU does not serve them any more"
+    if found.boot is None:
+        await link.lost.wait()
+    spare: deque[int] = deque(maxlen=_LOOKS_AHEAD)
+    while not link.lost.is_set():
+        try:
+            spare.append(await asyncio.to_thread(_spare_bytes, found.directory))
+        except BlixardError as error:
+            why = error.message
+            break
+        if spare[-1] < max(0, spare[0] - spare[-1]):  # at this rate, within as many looks again
+            why = f"{found.directory} runs full"
+            break
+        await asyncio.sleep(LOOK_SECONDS)  # a file system announces nothing
+    await turn.end(why)
+
+
+def _spare_bytes(directory: Path) -> int:
+    """Less than none where the last bytes are touched."""
+    try:
+        room = os.statvfs(directory)
+    except OSError as error:
+        raise translate_os_error(error, f"looking at {directory}") from error
+    return room.f_bavail * room.f_frsize - min(LAST_BYTES, room.f_blocks * room.f_frsize // 20)
+
+
+def _defect(error: BaseException) -> None:
+    _log.error("watching a reading failed on a defect", exc_info=error)
