@@ -30,6 +30,10 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         return f"blixard vm snapshot list {session.vm}"
     if "blixard operation " in error.message:
         return ""  # it says what can be done
+    if error.field == "host_is_off" and error.message.endswith(" host_is_off"):
+        return "--host-is-off says so. If it is not true, two copies of the VM run"
+    if error.message.startswith("there is no old disk "):
+        return "blixard vm old-disk list"
     if moving := _MOVING.search(error.message):
         return f"blixard operation follow {moving[1]}"
     if busy := _UNDER_WAY.match(error.message):
@@ -147,6 +151,7 @@ _LISTINGS = {
     "cdrom": "blixard image list",
     "drivers": "blixard image list",
     "node": "blixard cluster status",
+    "from_node": "blixard cluster status",
     "on": "blixard cluster status",
     "on_node": "blixard cluster status",
     "tenant": "blixard quota list",

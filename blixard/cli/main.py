@@ -40,6 +40,7 @@ from blixard.cli import (
     vm_clone,
     vm_display,
     vm_migrate,
+    vm_recovery,
     vm_snapshot,
     volume,
 )
@@ -63,6 +64,7 @@ def build() -> Any:
     vm_display.add_to(vm.app)
     vm_snapshot.add_to(vm.app)
     vm_migrate.add_to(vm.app)
+    vm_recovery.add_to(vm.app)
     vm_clone.add_to(vm.app)
     vm_archive.add_to(vm.app)
     vm_adopt.add_to(vm.app)

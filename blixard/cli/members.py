@@ -111,18 +111,30 @@ async def remove(
         bool,
         typer.Option(
             "--data-lost",
-            help="Give up the VMs, volumes and images that it alone has.",
+            help="Give up what it alone has. VMs with a copy on another node stay, and are off.",
         ),
     ] = False,
 ) -> None:
     """Remove a member, which may be dead.
 
     The others do not talk to it from then on. One that still has VMs, volumes, or the only copy of
-    an image stays, unless --data-lost says that these are gone.
+    an image stays, unless --data-lost says that these are gone. Without it, the refusal says what
+    would be lost, and which VMs would stay since they have a copy.
     """
     session.member = name
+    had = await session.client.list_vms(node=name) if data_lost else ()
     await session.client.remove_member(name, data_lost=data_lost)
-    session.result({"name": name, "removed": True}, _REMOVED.format(name=name))
+    uuids = {vm.uuid for vm in had}
+    kept = [vm for vm in await session.client.list_vms() if vm.uuid in uuids] if had else []
+    session.result(
+        {"name": name, "removed": True} | ({"kept": [vm.spec.name for vm in kept]} if kept else {}),
+        _REMOVED.format(name=name),
+        *(
+            f"{vm.spec.name} is kept on {vm.node}, as its copy had it, and is off: start it once "
+            f"the host of {name} is"
+            for vm in kept
+        ),
+    )
 
 
 @command(app, "backup")

@@ -231,6 +231,7 @@ def cluster_details(
         ready,
         ("vms", f"{status.vms} ({status.vms_running} running)"),
         ("images", str(status.images)),
+        ("old disks", _old_disks(status)),
         ("take no VMs", ", ".join(_away(status.nodes))),
     ]
     for node in status.nodes:
@@ -239,6 +240,13 @@ def cluster_details(
         rows.append((name, f"{node.hypervisor}{accelerator}"))
     rows.append(("ca sha256", status.ca_sha256))
     return pairs(rows)
+
+
+def _old_disks(status: GetClusterStatusReply) -> str:
+    if not status.old_disks:
+        return ""
+    size = f" ({format_bytes(status.old_disk_bytes)})" if status.old_disk_bytes else ""
+    return f"{status.old_disks}{size}: blixard vm old-disk list"
 
 
 def _away(nodes: Iterable[Node]) -> Iterator[str]:

@@ -25,6 +25,7 @@ from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.snapshots import SnapshotCalls
 from blixard.client.calls.vm_copies import VmCopyCalls
+from blixard.client.calls.vm_recovery import VmRecoveryCalls
 from blixard.client.calls.vms import VmCalls
 from blixard.client.calls.volumes import VolumeCalls
 from blixard.client.connect import check_searches, open_wire
@@ -38,6 +39,7 @@ class AsyncClient(
     GuestCalls,
     VmCopyCalls,
     OperationCalls,
+    VmRecoveryCalls,
     NodeCalls,
     SnapshotCalls,
     ImageCalls,

@@ -139,6 +139,9 @@ class Client:
     follow_operation = _iterating(AsyncClient.follow_operation)
     cancel_operation = _blocking(AsyncClient.cancel_operation)
     resolve_operation = _blocking(AsyncClient.resolve_operation)
+    recover_vm = _blocking(AsyncClient.recover_vm)
+    old_disks = _blocking(AsyncClient.old_disks)
+    delete_old_disk = _blocking(AsyncClient.delete_old_disk)
 
     cordon_node = _blocking(AsyncClient.cordon_node)
     uncordon_node = _blocking(AsyncClient.uncordon_node)

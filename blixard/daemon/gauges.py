@@ -18,6 +18,7 @@ from blixard.reconcile.clocks import Clocks
 from blixard.services.certificates import described
 from blixard.services.core import Certificates
 from blixard.state.cluster import ClusterState
+from blixard.state.old_disks import counted
 
 _DISK_SECONDS = 3.0
 
@@ -32,6 +33,9 @@ def update_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, 
     metrics.cluster.set_operations(
         Counter((one.kind, one.state) for one in state.operations.values())
     )
+    old_disks = counted(state)
+    metrics.cluster.old_disks.set(len(old_disks))
+    metrics.cluster.old_disk_bytes.set(sum(one.size_bytes for one in old_disks))
     damaged = {one.sha256 for one in state.images.values() if here in one.damaged_on}
     metrics.images_damaged.set(len(damaged))
     metrics.migrations.over(

@@ -48,6 +48,12 @@ class GuestAccess:
         """As Backend.why_not_live."""
         return await self.ready_backend().why_not_live(uuid)
 
+    async def end_guest(self, uuid: str) -> None:
+        """As Backend.destroy; ok where there is no such domain."""
+        backend = self.ready_backend()
+        if await backend.observe(uuid) is not None:
+            await backend.destroy(uuid)
+
     async def admit(self, one: OperationRecord) -> bytes:
         """As VmWork.admit."""
         return await self._ready_work().admit(one)

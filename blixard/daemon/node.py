@@ -455,6 +455,7 @@ class Node:
             ask=self._ask,
             locate=self.locate,
             why_not_live=self._guests.why_not_live,
+            end_guest=self._guests.end_guest,
             admit_guest=self._guests.admit,
         )
 

@@ -17,10 +17,12 @@ from blixard.reconcile.loop import ReconcileLoop
 from blixard.reconcile.migration_loop import MigrationLoop
 from blixard.reconcile.migration_ports import Ask, MigrationPorts
 from blixard.reconcile.nat_loop import NatLoop
+from blixard.reconcile.old_disk_loop import OldDiskLoop
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.room_loop import RoomLoop, RoomPorts
 from blixard.reconcile.volume_loop import VolumeLoop
 from blixard.vm.forwarding import Forwarding
+from blixard.vm.layout import Layout
 from blixard.vm.tunnels import Tunnels
 
 
@@ -74,6 +76,7 @@ class VmWork:
             ring=self._vms.ring,
             on_failure=on_failure,
         )
+        self._old_disks = OldDiskLoop(ports, Layout(data), on_failure=on_failure)
         self._alone = LoneStarts(ports, data / "alone.json", on_failure=on_failure)
         self._room = RoomLoop(
             RoomPorts(
@@ -92,6 +95,7 @@ class VmWork:
         self._permits.open()
         self._boot.start()
         self._alone.start()
+        self._old_disks.start()
         self._volumes.start()
         self._room.start()
         self._nat.start()
@@ -111,6 +115,6 @@ class VmWork:
     async def close(self) -> None:
         """Stop between steps, and keep the guests; one part's failure spares the others."""
         async with AsyncExitStack() as stack:
-            vms = (self._vms, self._migrations, self._boot, self._alone)
+            vms = (self._vms, self._migrations, self._boot, self._alone, self._old_disks)
             for part in (self._volumes, self._room, self._nat, *vms):
                 stack.push_async_callback(part.close)

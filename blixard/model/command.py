@@ -22,6 +22,7 @@ from blixard.model.snapshot import SnapshotRecord
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.stored_spec import stored, stored_spec
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
+from blixard.model.vm_recovery import DeleteOldDisk, FinishRecovery, RecoverVm, ReportOldDisk
 from blixard.model.volume import VolumeRecord, VolumeReport
 
 FEATURE_LEVEL = 12
@@ -624,6 +625,10 @@ Body = (
     | AdvancePlan
     | ReportStandbys
     | LoseStandby
+    | RecoverVm
+    | FinishRecovery
+    | ReportOldDisk
+    | DeleteOldDisk
 )
 
 

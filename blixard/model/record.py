@@ -14,6 +14,7 @@ from blixard.model.snapshot import RevertOrder, SnapshotRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import named
 from blixard.model.vm import BUILT_IN_NETWORKS, Power, PowerAction, VmSpec, VmState
+from blixard.model.vm_recovery import RecoveryRecord
 
 LAUNCHES_FORGOTTEN_MS = 14 * 86_400_000
 
@@ -96,7 +97,8 @@ class VmRecord(Value, frozen=True):
     nothing to it. `home` is the node that it was put on by name, and returns to; UNSET where any
     node will do.
 
-    `standbys` are its copies on other nodes; UNSET where there are none.
+    `standbys` are its copies on other nodes; UNSET where there are none. `recovery` is the last
+    time that it started from one; UNSET where it never has.
     """
 
     name: str
@@ -133,6 +135,7 @@ class VmRecord(Value, frozen=True):
     home: str | UnsetType = UNSET
     drivers_sha256: str | UnsetType = UNSET
     standbys: tuple[StandbyRecord, ...] | UnsetType = UNSET
+    recovery: RecoveryRecord | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -196,6 +199,21 @@ class VmRecord(Value, frozen=True):
     def standby_on(self, node: str) -> StandbyRecord | None:
         """Its copy on that node."""
         return next((one for one in self.kept_standbys if one.node == node), None)
+
+    @property
+    def has_copy(self) -> bool:
+        """Whether another node could start it."""
+        return any(one.is_whole and one.node != self.node for one in self.kept_standbys)
+
+    @property
+    def is_recovered(self) -> bool:
+        """Whether it came to its node by a recovery."""
+        return self.recovery is not UNSET and self.recovery.epoch == self.permit_epoch
+
+    @property
+    def recovering(self) -> bool:
+        """Whether its node has yet to make its disks of the copy that it keeps."""
+        return self.recovery is not UNSET and self.standby_on(self.node) is not None
 
     @property
     def rest(self) -> str:

@@ -144,6 +144,16 @@ class ClusterMetrics(Collector):
             ("kind", "state"),
             registry=registry,
         )
+        self.old_disks = Gauge(
+            "blixard_cluster_old_disks",
+            "Old disks that recovered VMs have left, until somebody deletes them.",
+            registry=registry,
+        )
+        self.old_disk_bytes = Gauge(
+            "blixard_cluster_old_disk_bytes",
+            "Bytes of old disks, as far as their nodes have told.",
+            registry=registry,
+        )
         registry.register(self)
 
     def set_images(self, count: int, size_bytes: int) -> None:

@@ -277,17 +277,18 @@ class _Participant:
                         return
 
     async def _tidy(self, one: OperationRecord, vm: VmRecord | None) -> None:
-        """Remove what is left of a VM that is not this node's."""
+        """Remove what is left of a VM that is not this node's, or is to start from a copy here."""
         vms, permits = self._ports.vms, self._ports.permits
         permits.dismiss(one.vm, one.id)
         await self.arrival.close()
         clear_way(one)
-        if vm is None or vm.node != vms.node:
+        anew = vm is not None and vm.node == vms.node and vm.recovering
+        if vm is None or vm.node != vms.node or anew:
             permits.withdraw(one.vm)
             await vms.backend.undefine(one.vm, str(vms.files(one.vm).directory))
             known = {volume.uuid: volume.node for volume in vms.state().volumes.values()}
             for uuid in one.volumes if isinstance(one.volumes, tuple) else ():
-                if known.get(uuid) != vms.node:
+                if known.get(uuid) != vms.node or anew:
                     await vms.volumes.discard(uuid)
         await vms.propose(TidyOperation(id=one.id, node=vms.node))
         self._leave_place()

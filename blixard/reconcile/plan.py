@@ -45,6 +45,7 @@ class Step(StrEnum):
     RELEASE = "release"
     CLONE = "clone"
     RENAME = "rename"
+    RECOVER = "recover"
 
 
 class Stopping(Value, frozen=True):
@@ -76,6 +77,8 @@ def plan(record: VmRecord, seen: Observation | None, stopping: Stopping | None, 
     :param stopping: the graceful stop under way, if any.
     :param now: seconds on the clock of `stopping`.
     """
+    if record.recovering:
+        return Plan(step=Step.RECOVER)
     if record.deleting:
         if seen is None or seen.state in _OFF or record.stop_force:
             return Plan(step=Step.REMOVE)

@@ -16,6 +16,7 @@ from blixard.model.command import Body, RemoveVolume, ReportVolume
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import Ports
+from blixard.state import vm_recoveries
 from blixard.state.clones import awaits_copy
 
 _log = structlog.get_logger(__name__)
@@ -118,6 +119,8 @@ class _Worker:
             return
         if awaits_copy(self._ports.state(), volume.name):
             return  # its revision changes when the clone is made
+        if vm_recoveries.awaits_copy(self._ports.state(), volume.node, volume.name):
+            return  # and when the VM has its disks
         size_mib = await files.make(volume)
         if size_mib < volume.size_mib:
             await files.grow(volume, self._holder)

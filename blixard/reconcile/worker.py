@@ -48,6 +48,7 @@ from blixard.reconcile.plan import (
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.reverting import gave_up, is_back, noted, plan_revert, reverted, take
 from blixard.reconcile.snapshots import Snapshots, due_when_settled
+from blixard.reconcile.vm_recovery import check_disk, has_to_wait, take_copy, way_is_clear
 from blixard.reconcile.wanted import wanted
 from blixard.vm.backend import Disk, Domain, Observation
 from blixard.vm.console_boot import mark_boot
@@ -112,9 +113,13 @@ class Worker:
         wake, revision = Wake(), 0
         while True:
             await self._sleep(wake, revision)
+            await way_is_clear(self._ports, self._uuid)
             async with self._ports.hands.on(self._uuid):
+                if has_to_wait(self._ports.state(), self._uuid, self._ports.node):
+                    wake = Wake(0.0)
+                    continue
                 record = self._ports.state().vms.get(self._uuid)
-                if record is None or record.moving is not UNSET:
+                if record is None or record.moving is not UNSET or record.node != self._ports.node:
                     wake = Wake()
                     continue
                 revision = record.revision
@@ -188,6 +193,7 @@ class Worker:
 
     async def _take(self, step: Step, record: VmRecord, seen: Observation | None) -> None:
         if step in _ON_AN_IMAGE:  # outside of a place: it may be long in coming
+            await check_disk(self._ports, record)
             told = Waiting(record, record.image, self._report)
             await self._ports.images.restore(record.image_sha256, told)
             if record.cdrom_sha256 is not UNSET and step is Step.DEFINE:
@@ -232,6 +238,8 @@ class Worker:
             await self._ports.propose(ReleaseVolumes(uuid=self._uuid, config_revision=revision))
         elif step is Step.CLONE:
             await clone(self._ports, record, self._report, lambda: self._closing)
+        elif step is Step.RECOVER:
+            await take_copy(self._ports, record)
         elif step is Step.RENAME:
             await backend.rename(self._uuid, record.name)
         elif step is Step.DESTROY:

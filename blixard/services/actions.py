@@ -21,6 +21,7 @@ from blixard.model.operation import MigrationWay, PlannedWay
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_fields import differing
+from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler.vms import seen_power
 from blixard.security.policy import CLUSTER, Resource
 from blixard.services.about import of
@@ -248,6 +249,16 @@ def _goes(vm: VmRecord, target: str, *, restarts: bool) -> Iterator[Action]:
         yield Action("VmService/StartVm", there, implied=True)
 
 
+def _recover(state: ClusterState, body: RecoverVm, called: str) -> Iterator[Action]:
+    """As a VM that moves, it is there as if it had been created there."""
+    vm = state.vms[body.uuid]
+    there = replace(of(vm), node=body.node)
+    yield from (Action("VmService/RecoverVm", one) for one in (of(vm), there))
+    yield Action(NEW_VM, there, implied=True)
+    if vm.power is not Power.STOPPED:
+        yield Action("VmService/StartVm", there, implied=True)
+
+
 def _begin_plan(state: ClusterState, body: c.BeginPlan, called: str) -> Iterator[Action]:
     """Each VM's move is judged as if it were ordered by itself."""
     for step in () if body.operation.plan is UNSET else body.operation.plan.steps:
@@ -290,6 +301,7 @@ _ROWS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Iterable[Action]
     c.DeleteVm: _delete_vm,
     c.BeginMigration: _migrate,
     c.BeginPlan: _begin_plan,
+    RecoverVm: _recover,
     c.RevertVm: _revert_vm,
     c.CreateVolume: _create_volume,
     c.ChangeVolume: _volume("VolumeService/ResizeVolume"),

@@ -10,6 +10,7 @@ from blixard.model.vm import VmState
 from blixard.services import views
 from blixard.services.core import Core, Request
 from blixard.state.cluster import ClusterState
+from blixard.state.old_disks import counted
 
 
 class ClusterService:
@@ -23,7 +24,7 @@ class ClusterService:
     ) -> r.GetClusterStatusReply:
         """Members and counts."""
         core, state = ctx.core, ctx.core.state
-        vms = list(state.vms_seen())
+        vms, old_disks = list(state.vms_seen()), counted(state)
         return r.GetClusterStatusReply(
             cluster_id=state.cluster_id,
             leader=_leader(core),
@@ -34,6 +35,8 @@ class ClusterService:
             vms_running=sum(views.status(vm, state).state is VmState.RUNNING for vm in vms),
             images=len(state.images),
             ca_sha256=core.ca_sha256,
+            old_disks=len(old_disks),
+            old_disk_bytes=sum(one.size_bytes for one in old_disks),
         )
 
     async def health_check(self, ctx: Request, request: r.HealthCheckRequest) -> r.HealthCheckReply:

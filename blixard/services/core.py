@@ -168,6 +168,8 @@ class Core:
     """Starts a VM of this node without the cluster; hears who wanted it, for the audit log."""
     why_not_live: Callable[[str], Awaitable[str]]
     """Why the guest of a VM of this node cannot move while it runs; as Migrating.why_not_live."""
+    end_guest: Callable[[str], Awaitable[None]]
+    """Takes the power away from the guest of a VM of this node, by its UUID."""
     admit_guest: Callable[[OperationRecord], Awaitable[bytes]]
     """Lets the guest of an operation come here: what its source needs to know for that."""
     coming: Coming = field(default_factory=Coming)

@@ -14,10 +14,12 @@ from blixard.services import (
     image_transfers,
     joining,
     nodes,
+    old_disks,
     operation,
     operation_forecast,
     placement_rules,
     platform,
+    vm_recovery,
 )
 from blixard.services.advice import advised, advised_at_last
 from blixard.services.alone import start_vm_alone
@@ -164,5 +166,9 @@ def handlers(
         "OperationService/ResolveOperation": operation.resolve_operation,
         "OperationService/AdmitMigration": operation.admit_migration,
         "OperationService/MeasureVm": operation_forecast.measure_vm,
+        "VmService/RecoverVm": vm_recovery.recover_vm,
+        "OperationService/CheckVmDisks": vm_recovery.check_vm_disks,
+        "NodeService/ListOldDisks": old_disks.list_old_disks,
+        "NodeService/DeleteOldDisk": old_disks.delete_old_disk,
     }
     return {key: minding_room(key, minding_tenants(key, handle)) for key, handle in found.items()}

@@ -13,6 +13,7 @@ from blixard.model import command as c
 from blixard.model import hardware
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import VmSpec
+from blixard.model.vm_recovery import RECOVERY_LEVEL
 from blixard.services.call import Call
 from blixard.state.cluster import ClusterState
 from blixard.state.levels import why_not_yet
@@ -22,6 +23,8 @@ _METHODS = {
     "VmService/MigrateVm": c.MOVING_LEVEL,
     "OperationService/CancelOperation": c.MOVING_LEVEL,
     "OperationService/ResolveOperation": c.MOVING_LEVEL,
+    "VmService/RecoverVm": RECOVERY_LEVEL,
+    "NodeService/DeleteOldDisk": RECOVERY_LEVEL,
     "NodeService/CordonNode": c.PLACEMENT_LEVEL,
     "NodeService/UncordonNode": c.PLACEMENT_LEVEL,
     "NodeService/DrainNode": c.PLACEMENT_LEVEL,

@@ -56,6 +56,13 @@ def why_no_room(state: ClusterState, node: str, vm: VmRecord, *, on: bool | None
     return quiet(reason) if isinstance(state, ScopedState) else reason
 
 
+def why_no_memory(state: ClusterState, node: str, vm: VmRecord) -> str:
+    """As why_no_room, for a VM whose files are there: its memory and its CPUs alone count."""
+    found = _objections(state, node, vm, on=None)
+    reason = next((reason for reason, kind in found if kind != "disk"), "")
+    return quiet(reason) if isinstance(state, ScopedState) else reason
+
+
 def quiet(reason: str) -> str:
     """Why there is no room, as it is told to who may not know how much other tenants have."""
     return _SUM.sub("too much is taken", reason)

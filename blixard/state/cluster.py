@@ -26,6 +26,7 @@ from blixard.model.record import (
     TokenRecord,
     VmRecord,
 )
+from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state.fullness import Fullness
 from blixard.state.groups import Groups
@@ -58,7 +59,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     be heard again.
 
     `launches` are by ``IMAGE@NODE``: see :mod:`blixard.state.launches`. `operations` are by id,
-    `platforms` by number; these stay. `rooms` and `cordons` are by node.
+    `platforms` by number; these stay. `rooms` and `cordons` are by node, `old_disks` by id.
     """
 
     cluster_id: str = ""
@@ -96,6 +97,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     placement_rules: PlacementRules = PlacementRules()
     rooms: HashTrieMap[str, RoomRecord] = HashTrieMap()
     cordons: HashTrieMap[str, CordonRecord] = HashTrieMap()
+    old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
 
     @property
     def platform(self) -> Platform | None:

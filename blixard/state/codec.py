@@ -27,6 +27,7 @@ from blixard.model.record import (
     VmRecord,
 )
 from blixard.model.stored_spec import stored
+from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state import vm_table
 from blixard.state.cluster import LEVEL_BEFORE_MEMBERS, ClusterState
@@ -69,6 +70,7 @@ class Snapshot(Value, frozen=True):
     placement_rules: PlacementRules | UnsetType = UNSET
     rooms: list[RoomRecord] | UnsetType = UNSET
     cordons: list[CordonRecord] | UnsetType = UNSET
+    old_disks: list[OldDiskRecord] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -126,6 +128,7 @@ def pieces(state: ClusterState) -> Iterator[bytes]:
             ),
             rooms=sorted(state.rooms.values(), key=lambda one: one.node) or UNSET,
             cordons=sorted(state.cordons.values(), key=lambda one: one.node) or UNSET,
+            old_disks=sorted(state.old_disks.values(), key=lambda one: one.id) or UNSET,
         )
     )
 
@@ -202,6 +205,7 @@ def decode(data: bytes) -> ClusterState:
         placement_rules=snapshot.placement_rules or PlacementRules(),
         rooms=HashTrieMap({one.node: one for one in snapshot.rooms or ()}),
         cordons=HashTrieMap({one.node: one for one in snapshot.cordons or ()}),
+        old_disks=HashTrieMap({one.id: one for one in snapshot.old_disks or ()}),
     )
     return vm_table.filled(state, snapshot.vms)
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from blixard.model import command as c
+from blixard.model import vm_recovery as recovery
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import (
     addresses,
@@ -21,6 +22,7 @@ from blixard.state import (
     levels,
     members,
     nodes,
+    old_disks,
     operations,
     permits,
     plans,
@@ -32,6 +34,7 @@ from blixard.state import (
     snapshots,
     standbys,
     tokens,
+    vm_recoveries,
     vms,
     volumes,
 )
@@ -140,4 +143,20 @@ COMMANDS: Mapping[type, Row] = {
     c.AdvancePlan: Row(plans.advance, words.plan_step, words.plan_state, level=c.PLACEMENT_LEVEL),
     ReportStandbys: Row(standbys.report, "", proposer=permits.its_node, level=PROTECT_LEVEL),
     LoseStandby: Row(standbys.lose, "", proposer=standbys.its_holder, level=PROTECT_LEVEL),
+    recovery.RecoverVm: Row(
+        vm_recoveries.recover, words.vm, vm_recoveries.details, level=recovery.RECOVERY_LEVEL
+    ),
+    recovery.FinishRecovery: Row(
+        vm_recoveries.finish,
+        words.vm,
+        vm_recoveries.finished,
+        proposer=permits.its_node,
+        level=recovery.RECOVERY_LEVEL,
+    ),
+    recovery.ReportOldDisk: Row(
+        old_disks.report, "", proposer=old_disks.its_node, level=recovery.RECOVERY_LEVEL
+    ),
+    recovery.DeleteOldDisk: Row(
+        old_disks.delete, old_disks.about, old_disks.details, level=recovery.RECOVERY_LEVEL
+    ),
 }

@@ -6,7 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.state import operations, standbys, vm_table
+from blixard.state import operations, standbys, vm_recoveries, vm_table
 from blixard.state.cluster import ClusterState
 from blixard.state.replicas import without_copy
 
@@ -15,12 +15,20 @@ NAMED_MAX = 5
 
 def described(state: ClusterState, node: str) -> str:
     """What only this node has, in words; '' for nothing."""
+    saved = vm_recoveries.saved_from(state, node)
+    stay = [vm.name for vm in state.vms_sorted() if vm.node == node != saved.vms[vm.uuid].node]
     kinds = {
-        "VMs": [vm.name for vm in state.vms_sorted() if vm.node == node],
-        "volumes": [volume.name for volume in state.volumes_sorted() if volume.node == node],
+        "VMs": [vm.name for vm in saved.vms_sorted() if vm.node == node],
+        "volumes": [volume.name for volume in saved.volumes_sorted() if volume.node == node],
         "images": [image.key for image in state.images_sorted() if image.holders == (node,)],
     }
-    return "; ".join(f"the {kind} {_listed(names)}" for kind, names in kinds.items() if names)
+    found = [f"the {kind} {_listed(names)}" for kind, names in kinds.items() if names]
+    if stay:
+        found.append(
+            f"what the VMs {_listed(stay)} wrote since their last copies (these VMs would stay, "
+            "off, where their copies are)"
+        )
+    return "; ".join(found)
 
 
 def _listed(names: list[str]) -> str:
@@ -30,10 +38,11 @@ def _listed(names: list[str]) -> str:
 def without(state: ClusterState, node: str) -> ClusterState:
     """The state when a node and its disks are gone.
 
-    The records of its VMs and volumes go: there is nothing left that they could describe. So do
-    images of which it had the only copy; of the others it is no holder any more. VMs elsewhere that
-    would return to it have no home any more.
+    VMs that have a copy go where that is. The records of its other VMs and volumes go: there is
+    nothing left that they could describe. So do images of which it had the only copy; of the others
+    it is no holder any more. VMs elsewhere that would return to it have no home any more.
     """
+    state = vm_recoveries.saved_from(state, node)
     if node in state.residents:
         state = vm_table.filled(state, [vm for vm in state.vms.values() if vm.node != node])
     for vm in [vm for vm in state.vms.values() if vm.home == node]:

@@ -1,8 +1,8 @@
 """The rules for operations, and the one by which the permit to run a VM moves.
 
-A VM is on one node. That changes only here, in `_moved`: when the source says that the guest is
+A VM is on one node. A move changes that in `_moved` alone: when the source says that the guest is
 gone there, or a person that the source's host is off. What an operation has left on a node is
-removed before the next one may come there.
+removed before the next one may come there. The only other way is in `vm_recoveries`.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from blixard.model.vm import VmState
 from blixard.state import addresses, affinity, cordons, permits, plans, standbys, vm_table
 from blixard.state.clones import why_left_alone
 from blixard.state.cluster import ClusterState
+from blixard.state.old_disks import why_in_the_way
 from blixard.state.operation_table import left_there, put, with_new
 from blixard.state.outcome import Refused
 from blixard.state.silence import why_unknown
@@ -106,7 +107,7 @@ def why_not_moved(state: ClusterState, vm: VmRecord, target: str) -> str:
             f"node {target} still has files of VM {vm.name} from operation {old}: it removes them "
             "by itself once it answers"
         )
-    return ""
+    return why_in_the_way(state, vm, target)
 
 
 def who_takes_part(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> None:
@@ -224,11 +225,21 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
             continue
         has_left = old.state is _S.COMPLETING and node == old.source
         if not old.ended and node in {old.source, old.target} and not has_left:
-            why = f"{node} is gone"
-            state = _over(
-                state, replace(old, state=_S.FAILED, since_ms=state.clock_ms, message=why)
-            )
+            state = given_up(state, old, f"{node} is gone")
         state = _without_leftover(state, state.operations[old.id], node)
+    return state
+
+
+def given_up(state: ClusterState, one: OperationRecord, why: str) -> ClusterState:
+    """The state in which a move has failed, whatever its two ends still do."""
+    return _over(state, replace(one, state=_S.FAILED, since_ms=state.clock_ms, message=why))
+
+
+def not_to_be_tidied(state: ClusterState, vm: str, node: str) -> ClusterState:
+    """The state in which no operation has a node remove what it has of a VM."""
+    for one in tuple(state.operations.values()):
+        if one.vm == vm:
+            state = _without_leftover(state, one, node)
     return state
 
 

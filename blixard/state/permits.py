@@ -32,6 +32,8 @@ def its_node(state: ClusterState, command: c.Command, body: Any) -> None:
 
 def why_busy(state: ClusterState, vm: VmRecord) -> str:
     """That an operation has the VM, in words; '' where it is its node's."""
+    if vm.recovering:
+        return f"VM {vm.name} is being recovered from its copy: wait until it has its disks"
     if vm.moving is UNSET:
         return ""
     operation = state.operations[vm.moving]

@@ -21,8 +21,8 @@ from blixard.state.cluster import ClusterState
 
 
 class ScopedState(ClusterState, frozen=True, kw_only=True):
-    """`images`, `volumes` and `operations` hold what is seen alone; `vms` and its indexes are the
-    whole ones, behind methods that leave out what is not seen.
+    """`images`, `volumes`, `operations` and `old_disks` hold what is seen alone; `vms` and its
+    indexes are the whole ones, behind methods that leave out what is not seen.
     """
 
     tenants: frozenset[str] = frozenset()
@@ -76,6 +76,9 @@ class Scope:
         fields = {name: getattr(state, name) for name in _FIELDS}
         fields["operations"] = self._operations[1]
         fields["images"], fields["volumes"] = self._images[1], self._volumes[1]
+        if state.old_disks:
+            own = {key: one for key, one in state.old_disks.items() if one.owner in self._tenants}
+            fields["old_disks"] = HashTrieMap(own)
         return ScopedState(**fields, tenants=self._tenants)
 
     def _own_images(self, images: HashTrieMap[str, ImageRecord]) -> HashTrieMap[str, ImageRecord]:

@@ -11,8 +11,10 @@
           nvram.fd             the variables of its UEFI firmware
           nvram-secure.fd      the same with secure boot, which begin with the keys that it trusts
           tpm.state            the state that its TPM came with, until the hypervisor has it
+        old-<id>/              what a VM had here when it was recovered elsewhere
       volumes/
         <uuid>.qcow2           a volume, which outlives the VMs that had it
+        old-<id>/<name>.qcow2  the volumes of such a VM
       standby/
         <uuid>/                the copy of another node's VM, see standby.index
 
@@ -54,3 +56,7 @@ class Layout:
     def volume(self, uuid: str) -> Path:
         """The file of a volume."""
         return self.volumes / f"{uuid}.qcow2"
+
+    def old_disk(self, key: str) -> tuple[Path, Path]:
+        """The directories with the old files of a recovered VM, and with those of its volumes."""
+        return self.vms / f"old-{key}", self.volumes / f"old-{key}"

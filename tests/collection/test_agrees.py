@@ -149,8 +149,9 @@ WITHOUT_A_MODULE = {
     "the role cluster does it, by the command": "EnterCluster LeaveCluster CreateEnrolment",
     "daemons say it to each other, or do it by themselves": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
-        "DropVmImageCopy GetMemberCertificate RenewMemberCertificate"
+        "DropVmImageCopy GetMemberCertificate RenewMemberCertificate CheckVmDisks"
     ),
+    "a person looks at such a disk before it goes": "ListOldDisks DeleteOldDisk",
     "it is for a person who looks on": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "ListImageTransfers CancelImageTransfer ListEnrolments RevokeEnrolment"

@@ -154,6 +154,7 @@ ALONE = {
     "ClusterService/JoinCluster",
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),
     *("NodeService/StartVmAlone",),
+    *("VmService/RecoverVm", "OperationService/CheckVmDisks", "NodeService/DeleteOldDisk"),
     *("TokenService/CreateToken", "TokenService/RevokeToken"),
     *("MemberService/SetMemberRole", "MemberService/RemoveMember", "MemberService/LocateMember"),
     *("MemberService/CreateEnrolment", "MemberService/RevokeEnrolment"),

@@ -126,6 +126,10 @@ PROMISES = {
     "::test_a_vm_moves_to_no_node_where_it_could_not_be_made",
     "may watch its moves": TABLE,
     "Only admins say that a host is off": TABLE,
+    "is judged on both nodes like a move": "state/test_vm_recoveries.py"
+    "::test_the_audit_log_and_the_policies_hear_of_both_nodes",
+    "Old disks are listed for": "state/test_vm_recoveries.py"
+    "::test_an_old_disk_stays_until_its_node_has_removed_it",
     "Emptying a node is judged VM by VM": DRAINS,
     "are about is the one that they name": DRAINS,
     "A clone takes the right": "services/test_policies.py"

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.daemon.timekeeping import steady_seconds
@@ -22,6 +23,8 @@ from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
 from blixard.model.member import MemberRole
 from blixard.model.placement import PlacementRules
+from blixard.model.record import VmRecord, VmReport
+from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
 from blixard.security.policy import Permission, allowed
@@ -216,6 +219,14 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.ResolveOperationRequest(id="0000000c", host_is_off=True),
         r.ResolveOperationRequest(id="0000000a", host_is_off=True),
     ),
+    "VmService/RecoverVm": (
+        r.RecoverVmRequest(name="lost", host_is_off=True),
+        r.RecoverVmRequest(name="lost", node="n4", host_is_off=True),
+    ),
+    "NodeService/DeleteOldDisk": (
+        r.DeleteOldDiskRequest(id="{old}"),
+        r.DeleteOldDiskRequest(id="0000000a"),
+    ),
 }
 
 
@@ -267,6 +278,28 @@ async def prepare(node: InProcessNode) -> None:
     await node.propose(c.CordonNode(node="n5"))
 
 
+async def of_a_dead_host(node: InProcessNode) -> str:
+    """The VM `lost`, which has a copy on n4, and the id of an old disk; both made once."""
+    if not node.state.old_disks:
+        copy = StandbyRecord(node="n4", checkpoint="one", taken_at_ms=1)
+        like = replace(node.vm("plain"), node="n5", report=VmReport(), standbys=(copy,))
+        for body in (
+            c.UncordonNode(node="n4"),
+            c.UncordonNode(node="n5"),
+            *(c.CreateVm(vm=_another(like, name)) for name in ("lost", "found")),
+            c.CordonNode(node="n5"),
+            c.NoteSilence(node="n5", silent=True),
+            c.RecoverVm(uuid="found", expect_revision=1, node="n4", host_is_off=True),
+        ):
+            await node.propose(body)
+    return next(one.id for one in node.state.old_disks.values() if one.name == "found")
+
+
+def _another(like: VmRecord, name: str) -> VmRecord:
+    spec = replace(like.spec, name=name, nics=())
+    return replace(like, name=name, uuid=name, spec=spec, revision=1, home=UNSET, moving=UNSET)
+
+
 async def perform(node: InProcessNode, key: str, request: Any, **more: Any) -> Any:
     """The reply, or the last item of the stream."""
     method = BY_KEY[key]
@@ -274,6 +307,9 @@ async def perform(node: InProcessNode, key: str, request: Any, **more: Any) -> A
         request = replace(request, path=request.path.replace("{import}", str(node.import_dir)))
     if isinstance(request, r.FetchVmImageRequest):
         request = replace(request, url=request.url.replace("{far}", node.far_url))
+    if getattr(request, "name", "") == "lost" or getattr(request, "id", "") == "{old}":
+        old = await of_a_dead_host(node)
+        request = replace(request, id=old) if getattr(request, "id", "") == "{old}" else request
     if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
         return [item async for item in node.stream(key, request, **more)][-1]
     if method.kind is Kind.UPLOAD:

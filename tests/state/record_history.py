@@ -40,9 +40,9 @@ from blixard.model.operation import (
     StepState,
 )
 from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
-from blixard.model.record import Outcome, TokenRecord, VmReport
+from blixard.model.record import Outcome, TokenRecord, VmRecord, VmReport
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
-from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmState, WaitCondition
+from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeReport
 from blixard.reconcile.migration_loop import MigrationLoop
 from blixard.state import codec
@@ -485,6 +485,52 @@ async def standbys(node: InProcessNode) -> None:
         await node.propose(body, proposer)
 
 
+async def recoveries(node: InProcessNode) -> None:
+    """A VM of a silent host starts from its copy; another one stays when that host is removed."""
+    like = node.state.vms_sorted()[0]
+    for name in ("saved", "kept"):
+        spec = VmSpec(name=name, image=like.image, vcpus=1, memory_mib=64)
+        vm = VmRecord(
+            name=name,
+            uuid=f"00000000-0000-4000-8000-{name.encode().hex():0>12}",
+            spec=spec,
+            node="n9",
+            image=like.image,
+            image_sha256=like.image_sha256,
+            image_format=like.image_format,
+            disk_bytes=like.disk_bytes,
+        )
+        copy = StandbyRecord(node="n4", checkpoint="one", taken_at_ms=1, size_bytes=4096)
+        await node.propose(c.CreateVm(vm=vm))
+        await node.propose(ReportStandbys(uuid=vm.uuid, epoch=0, standbys=(copy,)), "n9")
+    uuid = node.state.vm_names["saved"]
+    recover = c.RecoverVm(uuid=uuid, expect_revision=1, node="n4", host_is_off=True)
+    finish = c.FinishRecovery(uuid=uuid, epoch=1, copy_at_ms=2)
+    for proposer, body in (
+        ("n1", recover),
+        ("n1", c.NoteSilence(node="n9", silent=True)),
+        ("n1", replace(recover, node="n1")),
+        ("n1", c.UncordonNode(node="n4")),
+        ("n1", recover),
+        ("n1", recover),
+        ("n9", finish),
+        ("n4", replace(finish, epoch=0)),
+        ("n4", finish),
+        ("n1", c.NoteSilence(node="n9", silent=False)),
+    ):
+        await node.propose(body, proposer)
+    (old,) = (key for key, one in node.state.old_disks.items() if one.vm == uuid)
+    kept = c.ReportOldDisk(id=old, paths=("/root.qcow2",), size_bytes=4096)
+    for proposer, body in (
+        ("n1", kept),
+        ("n9", kept),
+        ("n1", c.DeleteOldDisk(id="never")),
+        ("n1", c.DeleteOldDisk(id=old)),
+        ("n9", c.ReportOldDisk(id=old)),
+    ):
+        await node.propose(body, proposer)
+
+
 async def membership(node: InProcessNode) -> None:
     """Two hosts join and go again, one with what only it had; in between it tells of others'."""
     now_ms = node.state.clock_ms
@@ -496,6 +542,7 @@ async def membership(node: InProcessNode) -> None:
     await strangers(node)
     await copies(node)
     await standbys(node)
+    await recoveries(node)
     volume = replace(node.state.volumes_sorted()[0], name="far", uuid="far", node="n9")
     volume = replace(volume, report=VolumeReport(), deleting=False)
     ten, four = node.state.members["n10"].id, node.state.members["n4"].id

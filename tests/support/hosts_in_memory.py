@@ -38,6 +38,7 @@ from blixard.reconcile.image_copies import ImageCopies
 from blixard.reconcile.loop import ReconcileLoop
 from blixard.reconcile.migration_loop import MigrationLoop
 from blixard.reconcile.migration_ports import MigrationPorts
+from blixard.reconcile.old_disk_loop import OldDiskLoop
 from blixard.reconcile.plan_loop import PlanLoop, PlanPorts
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.volume_files import VolumeFiles
@@ -203,11 +204,14 @@ class Host:
             random=os.urandom,
         )
         self.plans = PlanLoop(plans, on_failure=self.defects.append)
+        self.old_disks = OldDiskLoop(ports, self.layout, on_failure=self.defects.append)
+        self.old_disks.start()
         self.vms.start()
         self.moves.start()
         self.plans.start()
 
     async def stop(self) -> None:
+        await self.old_disks.close()
         await self.plans.close()
         await self.moves.close()
         await self.vms.close()

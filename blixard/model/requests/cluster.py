@@ -20,6 +20,8 @@ class GetClusterStatusReply(Value, frozen=True):
     vms_running: int = 0
     images: int = 0
     ca_sha256: str = ""
+    old_disks: int = 0
+    old_disk_bytes: int = 0
 
 
 class HealthCheckRequest(Value, frozen=True):

@@ -29,6 +29,7 @@ action_groups:
     - blixard_vm_import
     - blixard_vm_info
     - blixard_vm_migrate
+    - blixard_vm_recover
     - blixard_vm_snapshot
     - blixard_vms
     - blixard_volume
@@ -89,6 +90,8 @@ plugin_routing:
       redirect: blixard.core.blixard_vm_info
     vm_migrate:
       redirect: blixard.core.blixard_vm_migrate
+    vm_recover:
+      redirect: blixard.core.blixard_vm_recover
     vm_snapshot:
       redirect: blixard.core.blixard_vm_snapshot
     vms:
@@ -150,6 +153,8 @@ plugin_routing:
       redirect: blixard.core.blixard_vm_info
     vm_migrate:
       redirect: blixard.core.blixard_vm_migrate
+    vm_recover:
+      redirect: blixard.core.blixard_vm_recover
     vm_snapshot:
       redirect: blixard.core.blixard_vm_snapshot
     vms:

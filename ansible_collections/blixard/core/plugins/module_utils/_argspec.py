@@ -451,6 +451,17 @@ OPERATION = {
     )
 }
 
+VM_RECOVER = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        from_node={"type": "str", "required": True},
+        node={"type": "str"},
+        host_is_off={"type": "bool", "default": False},
+        force={"type": "bool", "default": False},
+        **_WAITING,
+    )
+}
+
 CLUSTER_INFO = {"argument_spec": _with_connection()}
 
 NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"type": "str"})}

@@ -85,6 +85,14 @@ cluster:
     images:
       description: Number of images.
       type: int
+    old_disks:
+      description: Number of old disks that recovered VMs have left on their hosts.
+      type: int
+      version_added: "0.10.0"
+    old_disk_bytes:
+      description: What those take, in bytes.
+      type: int
+      version_added: "0.10.0"
     ca_sha256:
       description: Fingerprint of the cluster's CA.
       type: str

@@ -1,0 +1,199 @@
+"""VmService/RecoverVm: a VM starts from its copy, once it is sure that its guest runs nowhere."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
+from blixard.scheduler.vm_recovery import Planned, plan_recovery, told
+from blixard.services import views
+from blixard.services.core import Core, Decision, Request
+from blixard.state.cluster import ClusterState
+from blixard.state.silence import why_unknown
+
+ANSWER_SECONDS = 15.0
+"""How long a node has to look at a VM's disks, and to end its guest."""
+SILENCE_SECONDS = 45.0
+"""So long it is waited for the leader to note that a node does not answer."""
+
+_memo = msgspec.msgpack.Decoder(VmRecovery)
+
+
+async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmReply:
+    """Give the VM to the holder of its copy; a dry run ends no guest and proposes nothing."""
+    core = ctx.core
+    ctx.check_level(RECOVERY_LEVEL)
+    if not request.dry_run and (known := ctx.repeated()) is not None:
+        return _reply(core, core.vm(request.name), _memo.decode(known.memo), changed=True)
+    vm = core.vm(request.name)
+    if request.from_node and request.from_node not in core.state.nodes and not _came(vm, request):
+        raise BlixardError(
+            Code.NOT_FOUND, f"there is no node {request.from_node}", field="from_node"
+        )
+    if _is_elsewhere(vm, request):
+        return _as_it_is(core, vm)
+    lost = await _lost(core, vm, request)
+    if lost == "":
+        if vm.is_recovered and not request.node and not request.from_node:
+            return _as_it_is(core, vm)
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"node {vm.node} answers, and has the disks of VM {vm.name}, which are newer than any "
+            "copy: blixard vm migrate moves it",
+            field="name",
+        )
+
+    def plan(state: ClusterState) -> Planned:
+        now = state.vms.get(vm.uuid)
+        # What was found out, or said, is about that host; and about those disks, if it answers.
+        same = now is not None and now.permit_epoch == vm.permit_epoch
+        if now is None or not same or (lost and now.revision != vm.revision):
+            raise BlixardError(Code.CONFLICT, f"VM {vm.name} changed meanwhile: look at it again")
+        if not lost and not why_unknown(state, now.node):
+            raise BlixardError(Code.FAILED_PRECONDITION, f"node {now.node} answers again")
+        found = plan_recovery(
+            state, now, node=request.node, host_is_off=not lost, force=request.force
+        )
+        notes = (*filter(None, [lost]), *found.told.notes)
+        return Planned(found.body, replace(found.told, at_ms=core.now_ms(), notes=notes))
+
+    planned = plan(core.state)
+    ctx.rehearse(planned.body)
+    if request.dry_run:
+        return _reply(core, vm, planned.told, changed=True)
+    if lost and not await _asked(core, vm, end_guest=True):
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are there again")
+
+    def decide(state: ClusterState) -> Decision:
+        found = plan(state)
+        return Decision(body=found.body, memo=msgspec.msgpack.encode(found.told))
+
+    outcome = await ctx.commit(decide)
+    assert outcome is not None, "a recovery always has something to do"
+    return _reply(core, core.state.vms.get(vm.uuid, vm), _memo.decode(outcome.memo), changed=True)
+
+
+def _came(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
+    """Whether a VM was recovered from the node that is named, which may be removed since."""
+    return bool(vm.recovery and vm.recovery.source == request.from_node)
+
+
+def _is_elsewhere(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
+    """Whether what is asked for is done: the same command again changes nothing."""
+    if request.from_node:
+        return vm.node != request.from_node
+    return vm.is_recovered and vm.node == request.node
+
+
+def _as_it_is(core: Core, vm: VmRecord) -> r.RecoverVmReply:
+    if vm.recovering and vm.report.state is VmState.FAILED:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} is on {vm.node} already, but {vm.report.message}. blixard vm start "
+            f"{vm.name} tries that again",
+            field="name",
+        )
+    return _reply(core, vm, told(vm) if vm.is_recovered else None, changed=False)
+
+
+def _reply(
+    core: Core, vm: VmRecord, recovery: VmRecovery | None, *, changed: bool
+) -> r.RecoverVmReply:
+    return r.RecoverVmReply(vm=views.vm(vm, core.state), recovery=recovery, changed=changed)
+
+
+async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | None:
+    """Which disk the VM's node says is lost, or ''; None where it is silent, and said to be off.
+
+    :raises BlixardError: where neither the node nor a person says anything.
+    """
+    if not (silent := why_unknown(core.state, vm.node)):
+        try:
+            return await _asked(core, vm, end_guest=False)
+        except BlixardError as error:
+            if error.code is not Code.UNAVAILABLE:
+                raise
+            silent = f"node {vm.node} does not say whether it has the disks ({error.message})"
+    if not request.host_is_off:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{silent}, and VM {vm.name} may still run there: make sure that the host is off, "
+            "and say so with host_is_off",
+            field="host_is_off",
+        )
+    if not await _comes_about(core, lambda: bool(why_unknown(core.state, vm.node))):
+        why = f"{silent}, but the cluster still hears it: its host is not off"
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")
+    return None
+
+
+async def _comes_about(core: Core, holds: Callable[[], bool]) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SILENCE_SECONDS):
+            async for _ in core.consensus.watch():
+                if holds():
+                    return True
+    return False
+
+
+async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
+    """What the VM's node says is lost. :raises BlixardError: UNAVAILABLE where it says nothing."""
+    request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=end_guest)
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS):
+            if vm.node == core.node:
+                return (await _checked(core, request)).lost
+            reply = await core.ask(vm.node, request)
+    except TimeoutError as error:
+        why = f"no answer in {ANSWER_SECONDS:g} s"
+        raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0) from error
+    assert isinstance(reply, r.CheckVmDisksReply)
+    return reply.lost
+
+
+async def check_vm_disks(ctx: Request, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
+    """Whether a disk of a VM of this node is lost; asked by the node that would recover it."""
+    return await _checked(ctx.core, request)
+
+
+async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
+    """A guest runs on with a file that was removed. Once it is off, nothing starts it without."""
+    await core.consensus.read_index()
+    vm = core.vm(request.name)
+    if vm.node != core.node or vm.revision != request.revision:
+        raise BlixardError(Code.CONFLICT, f"VM {vm.name} changed meanwhile: look at it again")
+    if vm.recovering:  # no guest has run here
+        failed = vm.report.state is VmState.FAILED
+        return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
+    files = dict(_files(core, vm))
+    gone = await in_thread(lambda: [what for what, path in files.items() if not _is_there(path)])
+    if gone and request.end_guest:
+        await core.end_guest(vm.uuid)
+    return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}" if gone else "")
+
+
+def _files(core: Core, vm: VmRecord) -> Iterator[tuple[str, Path]]:
+    """The disks that a VM has had, each in words and as its file."""
+    yield "the root disk", core.files.vm(vm.uuid).disk
+    for disk in vm.spec.disks:
+        if (volume := core.state.volumes[disk.volume]).made:
+            yield f"volume {volume.name}", core.files.volume(volume.uuid)
+
+
+def _is_there(path: Path) -> bool:
+    """A file that cannot even be looked at is on a disk that has failed."""
+    try:
+        return path.stat().st_size > 0
+    except OSError:
+        return False
