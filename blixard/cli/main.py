@@ -37,6 +37,7 @@ from blixard.cli import (
     vm,
     vm_adopt,
     vm_archive,
+    vm_backup,
     vm_clone,
     vm_display,
     vm_migrate,
@@ -68,6 +69,7 @@ def build() -> Any:
     vm_clone.add_to(vm.app)
     vm_archive.add_to(vm.app)
     vm_adopt.add_to(vm.app)
+    vm_backup.add_to(vm.app)
     app.add_typer(vm.app, name="vm")
     app.add_typer(image.app, name="image")
     app.add_typer(token.app, name="token")

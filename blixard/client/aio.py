@@ -24,6 +24,7 @@ from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.snapshots import SnapshotCalls
+from blixard.client.calls.vm_backups import VmBackupCalls
 from blixard.client.calls.vm_copies import VmCopyCalls
 from blixard.client.calls.vm_recovery import VmRecoveryCalls
 from blixard.client.calls.vms import VmCalls
@@ -38,6 +39,7 @@ class AsyncClient(
     VmCalls,
     GuestCalls,
     VmCopyCalls,
+    VmBackupCalls,
     OperationCalls,
     VmRecoveryCalls,
     NodeCalls,

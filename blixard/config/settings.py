@@ -290,6 +290,27 @@ class Images(msgspec.Struct, frozen=True, kw_only=True):
     ] = 20
 
 
+class Backup(msgspec.Struct, frozen=True, kw_only=True):
+    """Backups of VMs."""
+
+    stores: Annotated[
+        Mapping[str, str],
+        _meta(
+            "Directories that backups of VMs go to, by the names that callers know them by. Each "
+            "is used once blixard vm backup init has made it a store.",
+            form="path",
+        ),
+    ] = field(default_factory=dict)
+    old_keys: Annotated[
+        tuple[str, ...],
+        _meta(
+            "Copies of pki/secrets.key of other clusters, readable by root alone. They open the "
+            "user-data in the backups that those have taken.",
+            form="path",
+        ),
+    ] = ()
+
+
 class Vm(msgspec.Struct, frozen=True, kw_only=True):
     """How this node runs VMs."""
 
@@ -481,6 +502,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     p2p: P2p = P2p()
     migration: Migration = Migration()
     images: Images = Images()
+    backup: Backup = field(default_factory=Backup)
     vm: Vm = Vm()
     consensus: Consensus = Consensus()
     cluster: Cluster = Cluster()

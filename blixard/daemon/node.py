@@ -24,6 +24,7 @@ from blixard.consensus.raft.ports import Network
 from blixard.daemon import host
 from blixard.daemon.audit_writer import AuditWriter
 from blixard.daemon.audited import audited, open_trail
+from blixard.daemon.backup_stores import backup_stores
 from blixard.daemon.bare import (
     NoImages,
     NoTunnels,
@@ -457,6 +458,8 @@ class Node:
             why_not_live=self._guests.why_not_live,
             end_guest=self._guests.end_guest,
             admit_guest=self._guests.admit,
+            backups=backup_stores(self.settings, lambda: self._machine.state.cluster_id),
+            checkpoints=self._guests.ready_backend,
         )
 
     async def _ask(self, node: str, request: Value) -> Value:

@@ -29,6 +29,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials, ensure, server_ssl_context
 from blixard.services.front import Front
 from blixard.services.pipeline import Pipeline
+from blixard.services.vm_restore_files import keep_tidy
 from blixard.vm.backend import Backend
 
 _log = structlog.get_logger(__name__)
@@ -70,6 +71,7 @@ class Daemon:
         self._credentials_shown: NodeCredentials | None = None
         self._pipeline: Pipeline | None = None
         self._renewal: Renewal | None = None
+        self._tidying: asyncio.Task[None] | None = None
         self._role: asyncio.Task[None] | None = None
         self._announcement: asyncio.Task[None] | None = None
 
@@ -117,6 +119,8 @@ class Daemon:
         backend = await self._open_backend()
         address = self._listeners.address
         await self._node.run(backend, address, member_address=self._members.address)
+        work = keep_tidy(self._pipeline.core)
+        self._tidying = spawn(work, name="leftovers of restores", on_failure=self._node.on_failure)
         if self.settings.consensus.engine != "etcd":  # where all nodes read the same log
             work = self.mover.follow_role()
             self._role = spawn(work, name="role", on_failure=self._node.on_failure)
@@ -133,6 +137,8 @@ class Daemon:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._members.close)
             stack.push_async_callback(self._node.close)
+            if self._tidying is not None:
+                self._tidying.cancel()
             if self._role is not None:
                 self._role.cancel()
             stack.push_async_callback(self._listeners.close)

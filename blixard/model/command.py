@@ -22,6 +22,7 @@ from blixard.model.snapshot import SnapshotRecord
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.stored_spec import stored, stored_spec
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
+from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
 from blixard.model.vm_recovery import DeleteOldDisk, FinishRecovery, RecoverVm, ReportOldDisk
 from blixard.model.volume import VolumeRecord, VolumeReport
 
@@ -595,6 +596,8 @@ Body = (
     | ReleaseVolumes
     | CloneMade
     | ImportVm
+    | NoteVmBackups
+    | VmRestored
     | CreateEnrolment
     | RevokeEnrolment
     | AdmitMember

@@ -60,6 +60,20 @@ class Cloning(Value, frozen=True):
     volumes: dict[str, str] = {}
 
 
+class Restoring(Value, frozen=True):
+    """That a VM's files come from a `backup` in a `store`: they wait on its node under `id`.
+
+    `revision` is that of the VM whose place it takes; 0 for a new one. `volumes` are the UUIDs of
+    those that it had and that are replaced.
+    """
+
+    id: str
+    store: str
+    backup: str
+    revision: int = 0
+    volumes: tuple[str, ...] = ()
+
+
 class VmRecord(Value, frozen=True):
     """A VM: its complete spec, the decisions taken for it, and the last report.
 
@@ -87,7 +101,8 @@ class VmRecord(Value, frozen=True):
     (UNSET), so that states without secrets keep the bytes, and the digest, that they had.
 
     `clone_of` is the UUID of the VM whose disk this one gets a copy of; UNSET once it has it.
-    So is `cloning`, which says more of it, and is UNSET before CLONING_LEVEL.
+    So is `cloning`, which says more of it, and is UNSET before CLONING_LEVEL. `restoring` is
+    UNSET unless it comes from a backup, and does not have its files yet.
 
     `platform` is the number of the one that its guest gets at a start; UNSET where that has the CPU
     of its host, and whatever machine type the host's QEMU prefers when it is defined.
@@ -134,6 +149,7 @@ class VmRecord(Value, frozen=True):
     moving: str | UnsetType = UNSET
     home: str | UnsetType = UNSET
     drivers_sha256: str | UnsetType = UNSET
+    restoring: Restoring | UnsetType = UNSET
     standbys: tuple[StandbyRecord, ...] | UnsetType = UNSET
     recovery: RecoveryRecord | UnsetType = UNSET
 

@@ -44,6 +44,7 @@ class Step(StrEnum):
     NOTE_REVERTED = "note_reverted"
     RELEASE = "release"
     CLONE = "clone"
+    RESTORE = "restore"
     RENAME = "rename"
     RECOVER = "recover"
 
@@ -79,6 +80,8 @@ def plan(record: VmRecord, seen: Observation | None, stopping: Stopping | None, 
     """
     if record.recovering:
         return Plan(step=Step.RECOVER)
+    if record.restoring is not UNSET:
+        return Plan(step=Step.RESTORE)
     if record.deleting:
         if seen is None or seen.state in _OFF or record.stop_force:
             return Plan(step=Step.REMOVE)

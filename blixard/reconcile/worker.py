@@ -46,6 +46,7 @@ from blixard.reconcile.plan import (
     update_due,
 )
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.restoring import take_files
 from blixard.reconcile.reverting import gave_up, is_back, noted, plan_revert, reverted, take
 from blixard.reconcile.snapshots import Snapshots, due_when_settled
 from blixard.reconcile.vm_recovery import check_disk, has_to_wait, take_copy, way_is_clear
@@ -240,6 +241,8 @@ class Worker:
             await clone(self._ports, record, self._report, lambda: self._closing)
         elif step is Step.RECOVER:
             await take_copy(self._ports, record)
+        elif step is Step.RESTORE:
+            await take_files(self._ports, record)
         elif step is Step.RENAME:
             await backend.rename(self._uuid, record.name)
         elif step is Step.DESTROY:

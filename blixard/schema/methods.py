@@ -41,6 +41,7 @@ class Where(StrEnum):
     IMAGE_NODE = "image_node"  # one that holds the image `name`:`version`, if any does
     EVERY = "every"  # the one that is asked, with what only the others know
     NODE = "node"  # the member called `node`; the one that is asked where it is empty
+    STORE_NODE = "store_node"  # as NODE; where that is empty, the node of the VM called `name`
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -358,6 +359,68 @@ METHODS: tuple[Method, ...] = (
         "image.import_path",
         _REPLICATED,
         _STREAM,
+    ),
+    _row(
+        _VM,
+        "BackupVm",
+        r.BackupVmRequest,
+        r.BackupVmProgress,
+        "vm.write",
+        _REPLICATED,
+        _STREAM,
+        waits=True,
+        where=Where.VM_NODE,
+    ),
+    _row(
+        _VM, "ListVmBackups", r.ListVmBackupsRequest, r.ListVmBackupsReply, where=Where.STORE_NODE
+    ),
+    _row(
+        _VM,
+        "VerifyVmBackups",
+        r.VerifyVmBackupsRequest,
+        r.VerifyVmBackupsProgress,
+        "vm.write",
+        Effect.LOCAL,
+        _STREAM,
+        waits=True,
+        where=Where.STORE_NODE,
+    ),
+    _row(
+        _VM,
+        "DeleteVmBackups",
+        r.DeleteVmBackupsRequest,
+        r.DeleteVmBackupsReply,
+        "vm.write",
+        _REPLICATED,
+        waits=True,
+        where=Where.STORE_NODE,
+    ),
+    _row(
+        _VM,
+        "RestoreVm",
+        r.RestoreVmRequest,
+        r.RestoreVmProgress,
+        "vm.write",
+        _REPLICATED,
+        _STREAM,
+        waits=True,
+        where=Where.STORE_NODE,
+    ),
+    _row(
+        _VM,
+        "ListVmBackupStores",
+        r.ListVmBackupStoresRequest,
+        r.ListVmBackupStoresReply,
+        where=Where.NODE,
+    ),
+    _row(
+        _VM,
+        "InitVmBackupStore",
+        r.InitVmBackupStoreRequest,
+        r.InitVmBackupStoreReply,
+        "node.write",
+        Effect.LOCAL,
+        where=Where.NODE,
     ),
     _row(_MEMBER, "ListMembers", r.ListMembersRequest, r.ListMembersReply, where=Where.LEADER),
     _row(

@@ -12,7 +12,7 @@ import base64
 import binascii
 import hmac
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from cryptography.exceptions import InvalidTag
@@ -131,6 +131,27 @@ def open_box(
             f"{', '.join(foreign)}: restore the file that belongs to this state from a backup",
         )
     return box
+
+
+def find_box(paths: Iterable[Path], key_id: str) -> SecretBox | None:
+    """The box of the one among these key files that has the id. Blocking.
+
+    :raises BlixardError: FAILED_PRECONDITION where none has, and one of them cannot be used.
+    """
+    failure = None
+    for path in paths:
+        try:
+            box = SecretBox(_parse(path, keyfiles.read_private(path)))
+        except OSError as error:
+            failure = BlixardError(Code.FAILED_PRECONDITION, f"{path}: {error.strerror}")
+        except BlixardError as error:
+            failure = error
+        else:
+            if box.key_id == key_id:
+                return box
+    if failure is not None:
+        raise failure
+    return None
 
 
 def _root_key(path: Path, *, create: bool, random: Callable[[int], bytes]) -> bytes:

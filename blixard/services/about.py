@@ -108,6 +108,8 @@ def check_kept(call: Call, state: ClusterState) -> None:
     :raises BlixardError: FAILED_PRECONDITION.
     """
     asked = getattr(call.request, "tenant", "")
+    if isinstance(call.request, r.RestoreVmRequest | r.ListVmBackupsRequest):
+        return  # who has the name now says nothing of whose a backup is
     if not asked or call.method.service not in {"VmService", "VolumeService"}:
         return
     kind, name, record = _FINDERS[call.method.service](state, call.request)

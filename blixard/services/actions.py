@@ -25,6 +25,7 @@ from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler.vms import seen_power
 from blixard.security.policy import CLUSTER, Resource
 from blixard.services.about import of
+from blixard.state import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.handover import images_with
 
@@ -93,6 +94,13 @@ def _create_vm(state: ClusterState, body: c.CreateVm, called: str) -> Iterator[A
 
 def _import_vm(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:
     yield from _new_vm(state, body.vm, called)
+    if (old := restores.replaced(state, body)) is not None:  # all that it holds is lost
+        yield Action(called, of(old))
+        yield from (
+            Action(f"VmService/{way}Vm", of(old), implied=True) for way in ("Update", "Delete")
+        )
+        for volume in filter(None, (state.volumes.get(one.name) for one in body.volumes)):
+            yield Action("VolumeService/DeleteVolume", of(volume), implied=True)
     if body.image.key not in state.images:
         ways = {"VmService/AdoptVm": "VmImageService/ShareVmImage"}
         yield Action(ways.get(called, UPLOAD), of(body.image), implied=True)

@@ -11,6 +11,7 @@ from typing import Protocol
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from blixard.backups.stores import Stores
 from blixard.consensus.ports import Consensus, OutcomeUnknown
 from blixard.consensus.raft.membership import Membership
 from blixard.images.ports import ImageMover
@@ -49,6 +50,7 @@ from blixard.state.scope import Scope
 from blixard.vm.adopting import Adopting
 from blixard.vm.agent import GuestAgents
 from blixard.vm.backend import ConsoleStream, Proceed
+from blixard.vm.checkpoints import Checkpoints
 from blixard.vm.display import DisplayStream
 from blixard.vm.layout import Layout
 
@@ -172,6 +174,8 @@ class Core:
     """Takes the power away from the guest of a VM of this node, by its UUID."""
     admit_guest: Callable[[OperationRecord], Awaitable[bytes]]
     """Lets the guest of an operation come here: what its source needs to know for that."""
+    backups: Stores
+    checkpoints: Callable[[], Checkpoints]
     coming: Coming = field(default_factory=Coming)
     """What is on its way into the state, for who places VMs."""
 
@@ -398,6 +402,8 @@ class Request:
         self.check_level(COMMANDS[type(body)].level)
         if not isinstance(body, c.CreateVm | c.ImportVm | c.CreateVolume):
             return body
+        if isinstance(body, c.ImportVm) and body.vm.restoring is not UNSET:
+            return body  # whose it is follows from its backup
         if isinstance(body, c.CreateVm) and body.vm.clone_of is not UNSET and not self._asked:
             tenant = self.core.state.vms[body.vm.clone_of].tenant  # as the VM that it is a copy of
         else:

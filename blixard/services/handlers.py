@@ -19,6 +19,7 @@ from blixard.services import (
     operation_forecast,
     placement_rules,
     platform,
+    vm_backup,
     vm_recovery,
 )
 from blixard.services.advice import advised, advised_at_last
@@ -41,6 +42,7 @@ from blixard.services.transports import get_transport_status
 from blixard.services.vm import VmService
 from blixard.services.vm_adopt import discard_foreign_domain, list_foreign_domains
 from blixard.services.vm_export import export_vm
+from blixard.services.vm_restore import RestoreService
 from blixard.services.volume import VolumeService
 
 
@@ -138,6 +140,13 @@ def handlers(
         "VmService/ListForeignDomains": list_foreign_domains,
         "VmService/AdoptVm": advised_at_last(vm.adopt_vm),
         "VmService/DiscardForeignDomain": discard_foreign_domain,
+        "VmService/BackupVm": vm_backup.backup_vm,
+        "VmService/ListVmBackups": vm_backup.list_vm_backups,
+        "VmService/VerifyVmBackups": vm_backup.verify_vm_backups,
+        "VmService/DeleteVmBackups": vm_backup.delete_vm_backups,
+        "VmService/RestoreVm": RestoreService(arrivals).restore_vm,
+        "VmService/ListVmBackupStores": vm_backup.list_vm_backup_stores,
+        "VmService/InitVmBackupStore": vm_backup.init_vm_backup_store,
         "MemberService/ListMembers": member.list_members,
         "MemberService/SetMemberRole": member.set_member_role,
         "MemberService/RemoveMember": member.remove_member,

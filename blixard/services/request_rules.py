@@ -33,6 +33,7 @@ from blixard.model.validate import (
     line,
 )
 from blixard.model.vm import Power, WaitCondition
+from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS
 from blixard.model.vm_fields import BY_NAME
 from blixard.scheduler.several import AT_ONCE_MAX
 from blixard.services import audit_search, image_sources
@@ -56,6 +57,7 @@ DOMAIN_MAX = 255
 TOKEN_NAME_MAX = 128
 OPERATION_ID_MAX = 32
 REASON_MAX = 256
+STORE_NAME_MAX = 128
 SIZE_MAX = 2**63 - 1
 """Of sizes and offsets: the OpenAPI document has no numbers without a sign."""
 
@@ -149,6 +151,8 @@ _IMAGE = {"name": IMAGE_NAME, "version": IMAGE_VERSION}
 _IMPORT = {**_IMAGE_OWNER, **_IMAGE, "metadata": images.METADATA}
 _IMPORT |= dict.fromkeys(("sha256", "checksum"), image_sources.CHECKSUM)
 _NODE = {"node": optional(VM_NAME)}
+_STORE = {"store": line(STORE_NAME_MAX)}
+_BACKUPS_OF = {"name": optional(VM_NAME), **_STORE, **_NODE}
 _MAYBE_IMAGE = {"name": optional(IMAGE_NAME), "version": optional(IMAGE_VERSION)}
 _MEMBER_OR_ASKED = {"name": optional(VM_NAME)}
 _SNAPSHOT = {**_VM, "snapshot": VM_NAME}
@@ -202,6 +206,21 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         ),
     },
     r.ExportVmRequest: _VM,
+    r.BackupVmRequest: {**_VM, **_STORE},
+    r.ListVmBackupsRequest: {**_BACKUPS_OF, **_OWNER, **PAGED},
+    r.VerifyVmBackupsRequest: {**_BACKUPS_OF, "backups": BACKUP_IDS},
+    r.DeleteVmBackupsRequest: {**_BACKUPS_OF, "backups": BACKUP_IDS},
+    r.RestoreVmRequest: {
+        **_BACKUPS_OF,
+        **_VM,
+        **_OWNER,
+        "backup": optional(BACKUP_ID),
+        "new_name": optional(VM_NAME),
+        "networks": NETWORKS,
+        "power": _NEW_POWER,
+    },
+    r.ListVmBackupStoresRequest: _NODE,
+    r.InitVmBackupStoreRequest: {**_STORE, **_NODE},
     r.StartVmRequest: _VM,
     r.StartVmAloneRequest: _VM,
     r.StopVmRequest: _STOP,

@@ -23,6 +23,7 @@ from blixard.services.moving_on import is_console, moving_on
 from blixard.services.newer import check_known
 from blixard.services.pipeline import WITHOUT_MAJORITY, Pipeline
 from blixard.services.turns import Turns
+from blixard.services.vm_backup_routing import following, store_node
 from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
 
@@ -108,11 +109,19 @@ class Router:
         """Run a call whose reply is a stream, here or where it belongs."""
         if is_console(call) and not call.asked:  # members may join while it is open
             return moving_on(call, self._stream_elsewhere, lambda: self._core.state)
+        if isinstance(call.request, r.BackupVmRequest) and not call.asked:
+            return self._backup(call)
         if call.method.where is Where.HERE or self._alone():
             return self._pipeline.stream(call)
         if call.method.where is Where.EVERY:
             return self._pipeline.stream(call) if call.asked else self._everywhere(call)
         return self._stream_elsewhere(call)
+
+    async def _backup(self, call: Call) -> AsyncGenerator[Value, None]:
+        items = following(self._pipeline.admit(call).call, self._stream_elsewhere)
+        async with aclosing(items):
+            async for item in items:
+                yield item
 
     async def _everywhere(self, call: Call) -> AsyncGenerator[Value, None]:
         """The audit log, with what each other node denied."""
@@ -224,7 +233,7 @@ class Router:
         :raises BlixardError: UNAVAILABLE where it is no member, or moved on meanwhile.
         """
         await self._core.consensus.read_index()
-        find = _vm_node if where is Where.VM_NODE else _image_node
+        find = {Where.VM_NODE: _vm_node, Where.STORE_NODE: store_node}.get(where, _image_node)
         seen = self._pipeline.seen_by(call.principal).state
         node = find(seen, self._core.node, call.request)
         if node == self._core.node:

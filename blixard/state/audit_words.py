@@ -12,6 +12,7 @@ from blixard.model.governing import Amounts
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.record import ImageRecord, TokenRecord, VmRecord
+from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
@@ -317,7 +318,7 @@ def owner(before: ClusterState, command: c.Command, resource: str) -> str:
             return old.owner if old is not None and known else body.image.owner
         case c.PutQuota():
             return body.quota.tenant
-        case c.DropQuota():
+        case c.DropQuota() | NoteVmBackups():
             return body.tenant
     kind, _, name = resource.partition("/")
     if kind == "vm":

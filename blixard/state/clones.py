@@ -29,7 +29,7 @@ def _why_no_disk(source: VmRecord) -> str:
         return f"VM {source.name} is on its way to another node"
     if source.clone_of is not UNSET:
         return f"VM {source.name} has no disk of its own yet: it is being cloned itself"
-    if source.report.state is VmState.CREATING:
+    if source.report.state is VmState.CREATING or source.restoring is not UNSET:
         return f"VM {source.name} has no disk yet: wait until it is made"
     return ""
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from blixard.model import command as c
 from blixard.model import vm_recovery as recovery
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
+from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.state import (
     addresses,
     archives,
@@ -30,6 +31,7 @@ from blixard.state import (
     policies,
     quotas,
     replicas,
+    restores,
     silence,
     snapshots,
     standbys,
@@ -91,8 +93,10 @@ COMMANDS: Mapping[type, Row] = {
     c.ReleaseVolumes: Row(volumes.release, words.vm, proposer=permits.its_node),
     c.CloneMade: Row(clones.made, words.vm, proposer=permits.its_node),
     c.ImportVm: Row(
-        archives.import_vm, "vm/{0.vm.name}", words.created, proposer=images.its_holder
+        archives.import_vm, "vm/{0.vm.name}", archives.arrival, proposer=images.its_holder
     ),
+    NoteVmBackups: Row(restores.note, restores.about, restores.noted, level=BACKUPS_LEVEL),
+    VmRestored: Row(restores.restored, "", proposer=permits.its_node, level=BACKUPS_LEVEL),
     c.CreateEnrolment: Row(enrolments.create, "enrolment/{0.enrolment.id}", words.enrolment),
     c.RevokeEnrolment: Row(enrolments.revoke, "enrolment/{0.id}"),
     c.AdmitMember: Row(members.admit, "member/{0.member.name}", words.admitted),

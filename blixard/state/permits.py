@@ -34,6 +34,8 @@ def why_busy(state: ClusterState, vm: VmRecord) -> str:
     """That an operation has the VM, in words; '' where it is its node's."""
     if vm.recovering:
         return f"VM {vm.name} is being recovered from its copy: wait until it has its disks"
+    if vm.restoring is not UNSET:
+        return f"VM {vm.name} is just getting the disks of a backup: try again"
     if vm.moving is UNSET:
         return ""
     operation = state.operations[vm.moving]

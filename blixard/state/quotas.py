@@ -19,6 +19,7 @@ from blixard.model.taken import Taken, taken
 from blixard.model.tenant import DEFAULT, SHARED, stored
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import MIB, VolumeRecord
+from blixard.state import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.handover import images_with
 from blixard.state.outcome import Refused
@@ -129,7 +130,9 @@ def added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
             return body.vm.owner, _new_vm(state, body.vm, body.volumes)
         case c.ImportVm():
             images = 0 if body.image.key in state.images else 1
-            return body.vm.owner, replace(_new_vm(state, body.vm, body.volumes), images=images)
+            asked = replace(_new_vm(state, body.vm, body.volumes), images=images)
+            was = restores.replaced(state, body)
+            return body.vm.owner, asked if was is None else _beyond(state, was, body, images, level)
         case c.ChangeVm() if body.uuid in state.vms and body.tenant is not UNSET:
             return body.tenant, _handed_over(state, state.vms[body.uuid], body, level)
         case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
@@ -171,6 +174,21 @@ def _new_vm(state: ClusterState, vm: VmRecord, fresh: Iterable[VolumeRecord]) ->
         vcpus=vm.spec.vcpus,
         memory_mib=vm.spec.memory_mib,
         disk_mib=_mib(vm.disk_bytes) + _volumes(state, vm.spec.disks, fresh),
+    )
+
+
+def _beyond(
+    state: ClusterState, old: VmRecord, body: c.ImportVm, images: int, level: int
+) -> Amounts:
+    """What a restored VM has more than the one whose place it takes."""
+    new, had = body.vm, _takes(old, level)
+    there = (state.volumes.get(one.name) for one in body.volumes)
+    going = sum(one.size_mib for one in there if one is not None) + _mib(old.disk_bytes)
+    return Amounts(
+        vcpus=new.spec.vcpus - had.vcpus,
+        memory_mib=new.spec.memory_mib - had.memory_mib,
+        disk_mib=_mib(new.disk_bytes) + sum(one.size_mib for one in body.volumes) - going,
+        images=images,
     )
 
 

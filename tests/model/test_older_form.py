@@ -27,6 +27,7 @@ OLDER = {
     r.UploadVmImageRequest: IMPORTS | {"resumable", "offset_bytes", "offset_sha256"},
     r.ImportVmRequest: {"tenant", "networks", "dry_run"},
     r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
+    r.RestoreVmRequest: set[str](),
     r.JoinClusterRequest: {"shows"},
     r.RenewCertificateRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},

@@ -147,6 +147,8 @@ ALONE = {
     *("VmService/ExecInVm", "VmService/CopyToVm", "VmService/CopyFromVm"),
     *(f"VmService/{verb}VmSnapshot" for verb in ("Create", "Delete", "Revert")),
     *("VmService/ImportVm", "VmService/AdoptVm", "VmService/DiscardForeignDomain"),
+    *("VmService/BackupVm", "VmService/RestoreVm", "VmService/InitVmBackupStore"),
+    *("VmService/VerifyVmBackups", "VmService/DeleteVmBackups"),
     *(f"VmImageService/{verb}VmImage" for verb in ("Share", "Upload", "Fetch", "Verify")),
     *("VmImageService/DropVmImageCopy", "VmImageService/CancelImageTransfer"),
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),

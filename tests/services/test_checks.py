@@ -154,6 +154,7 @@ def test_what_is_right_passes(request_: Value) -> None:
 COMPLETE = {
     *("VmService/ImportVm", "ClusterService/RaisePlatform"),
     "ClusterService/BalanceCluster",  # by as many moves as help
+    "VmService/DeleteVmBackups",  # of none: it frees room
 }
 CHANGES = {m.key for m in METHODS if m.effect is Effect.REPLICATED} - COMPLETE
 

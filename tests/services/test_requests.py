@@ -34,6 +34,7 @@ from tests.services.conftest import CONTENT
 from tests.support.archives import MANIFEST, whole
 from tests.support.moves import under_way, was_drained
 from tests.support.node import InProcessNode, pieces
+from tests.support.vm_backups import KNOWN_ID, with_known_backup
 from tests.support.web import file, web_server
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
@@ -160,6 +161,15 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
     "VmService/AdoptVm": (
         r.AdoptVmRequest(domain="foreign", spec=VmSpec(name="new")),
         r.AdoptVmRequest(domain="foreign", spec=VmSpec(name="newer")),
+    ),
+    "VmService/BackupVm": (r.BackupVmRequest(name="plain"), r.BackupVmRequest(name="old")),
+    "VmService/RestoreVm": (
+        r.RestoreVmRequest(name="plain", new_name="back"),
+        r.RestoreVmRequest(name="plain", replace=True),
+    ),
+    "VmService/DeleteVmBackups": (
+        r.DeleteVmBackupsRequest(backups=(KNOWN_ID,)),
+        r.DeleteVmBackupsRequest(),
     ),
     "MemberService/SetMemberRole": (
         r.SetMemberRoleRequest(name="n2", role=MemberRole.VOTER),
@@ -328,6 +338,8 @@ def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
 @pytest.mark.parametrize("key", REQUESTS)
 async def test_a_repeated_id_is_answered_alike_and_done_once(node: InProcessNode, key: str) -> None:
     await prepare(node)
+    if "Backup" in key or "Restore" in key:
+        await with_known_backup(node, "plain")
     request, other = REQUESTS[key]
     request_id = node.new_id()
     first = await perform(node, key, request, request_id=request_id)
@@ -335,7 +347,7 @@ async def test_a_repeated_id_is_answered_alike_and_done_once(node: InProcessNode
     again = await perform(node, key, request, request_id=request_id)
     for name in ("changed", "before", "after", "actions", "reboot_required", "needs_content"):
         assert getattr(again, name, None) == getattr(first, name, None)
-    for name in ("vm", "image", "token"):
+    for name in ("vm", "image", "token", "backup", "deleted"):
         one, two = getattr(first, name, None), getattr(again, name, None)
         if one is not None and two is not None and not isinstance(one, Vm):
             assert two == one

@@ -89,6 +89,7 @@ NAMED = [
     and "tenant" not in method.request.__struct_fields__
     and method.permission != "image.import_path"
     and method.name != "GetVmImageUpload"  # of the caller's own upload; it looks at no image
+    and not method.name.endswith("VmBackups")  # also of VMs that are gone: see tests/backups
 ]
 
 

@@ -53,6 +53,7 @@ from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.test_recorded_history import code_of
 from tests.support.moves import advance, begin, operation
 from tests.support.node import InProcessNode
+from tests.support.vm_backups import with_known_backup
 from tests.support.web import file, web_server
 
 
@@ -83,6 +84,7 @@ async def carry_out(node: InProcessNode) -> None:
     """Everything, each call in a life of its own where it needs one."""
     await node.upload(CONTENT)
     await prepare(node)
+    await with_known_backup(node, "plain")
     for key, (first, second) in REQUESTS.items():
         for request in (first, second):
             # Many refuse each other; a refusal is worth recording as well.

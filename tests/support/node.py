@@ -71,9 +71,15 @@ class InProcessNode:
             vm=s.Vm(backend="fake", stop_timeout_seconds=30),
             networks={"lan": s.Network(bridge="br0")},
         )
+        self.with_backups(str(root / "backups"))
         self.node: Node
         self.pipeline: Pipeline
         self.backend: FakeBackend
+
+    def with_backups(self, store: str, old_keys: tuple[str, ...] = ()) -> None:
+        """From its next start on, that directory is its store nas."""
+        backup = s.Backup(stores={"nas": store}, old_keys=old_keys)
+        self.settings = replace(self.settings, backup=backup)
 
     async def start(self, *, serve: bool = True) -> None:
         """A new node over the files there are; with `serve` off it does not work on VMs."""

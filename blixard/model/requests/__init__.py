@@ -21,6 +21,7 @@ from blixard.model.requests.platform import *
 from blixard.model.requests.snapshot import *
 from blixard.model.requests.token import *
 from blixard.model.requests.vm import *
+from blixard.model.requests.vm_backup import *
 from blixard.model.requests.vm_copy import *
 from blixard.model.requests.vm_recovery import *
 from blixard.model.requests.volume import *

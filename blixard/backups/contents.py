@@ -1,0 +1,133 @@
+"""Disks and files as lists of pieces: written, checked and read. Everything here blocks."""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.backups import manifest
+from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN, UNWRITTEN, ZEROS, Content
+from blixard.backups.packs import PIECE_BYTES, Damaged, digest_of
+from blixard.backups.pieces import Pieces
+
+_ZERO_BLOCK = bytes(PIECE_BYTES)
+_ZERO_DIGEST = digest_of(_ZERO_BLOCK)
+_NO_LIST = UNWRITTEN * LIST_BLOCKS
+
+
+def patched(pieces: Pieces, old: str, runs: Mapping[int, bytes], zeros: int = 0) -> str:
+    """Keep blocks, and a list that has them; its name.
+
+    :param old: the list that says what the other blocks are; '' where all are unwritten.
+    :param runs: blocks in a row, by the place of the first in the list.
+    :param zeros: has a bit set for each block that is all zeros.
+    :raises Damaged:
+    """
+    names = manifest.names_in(pieces.get(bytes.fromhex(old)) if old else _NO_LIST)
+    new: dict[bytes, bytes | memoryview] = {}
+    for first, data in runs.items():
+        view = memoryview(data)
+        for place, at in enumerate(range(0, len(data), PIECE_BYTES), first):
+            block = view[at : at + PIECE_BYTES]
+            digest = digest_of(block)
+            names[place] = ZEROS if digest == _ZERO_DIGEST else digest
+            if digest != _ZERO_DIGEST:
+                new[digest] = block
+    listed = b"".join(ZEROS if zeros >> place & 1 else name for place, name in enumerate(names))
+    new[digest := digest_of(listed)] = listed
+    pieces.add(new)
+    return digest.hex()
+
+
+def of_bytes(pieces: Pieces, data: bytes) -> Content:
+    """Keep something small."""
+    assert len(data) <= LIST_SPAN
+    return Content(len(data), {0: patched(pieces, "", {0: data})} if data else {})
+
+
+class FileCopy:
+    """Keeps a file step by step, and hashes it."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self.size_bytes, self.done_bytes = path.stat().st_size, 0
+        self.sha256 = hashlib.sha256()
+        self.lists: dict[int, str] = {}
+
+    def step(self, pieces: Pieces) -> None:
+        """The next list's worth."""
+        length = min(LIST_SPAN, self.size_bytes - self.done_bytes)
+        with self._path.open("rb") as file:  # each time: a step may outlast who asked for it
+            hole = self._is_hole(file.fileno(), length)
+            data = bytes(length) if hole else os.pread(file.fileno(), length, self.done_bytes)
+        self.sha256.update(data)
+        if not hole:
+            self.lists[self.done_bytes // LIST_SPAN] = patched(pieces, "", {0: data})
+        self.done_bytes += length
+
+    def _is_hole(self, fd: int, length: int) -> bool:
+        try:
+            return os.lseek(fd, self.done_bytes, os.SEEK_DATA) >= self.done_bytes + length
+        except OSError as error:
+            return error.errno == errno.ENXIO
+
+
+def is_whole(pieces: Pieces, content: Content) -> bool:
+    """Whether a new backup can count on all of its pieces."""
+    with suppress(Damaged):
+        return not any(pieces.lacking([name, *needs]) for name, needs in lists_of(pieces, content))
+    return False
+
+
+def lists_of(pieces: Pieces, content: Content) -> Iterator[tuple[bytes, list[bytes]]]:
+    """Each list's name, and the pieces that it needs. :raises Damaged:"""
+    for name in map(bytes.fromhex, content.lists.values()):
+        yield name, manifest.pieces_in(pieces.get(name))
+
+
+def data_bytes(pieces: Pieces, content: Content) -> int:
+    """About how much of it is neither unwritten nor zeros. :raises Damaged:"""
+    blocks = sum(len(needs) for _, needs in lists_of(pieces, content))
+    return min(blocks * PIECE_BYTES, content.size_bytes)
+
+
+def runs_of(
+    pieces: Pieces, content: Content, place: int, most: int
+) -> list[tuple[int, bytes | int]]:
+    """What a list says is written, in order: offsets with their data, or with a length of zeros.
+
+    :param most: no data is longer; whole blocks.
+    :raises Damaged:
+    """
+    listed = pieces.get(bytes.fromhex(content.lists[place]))
+    found = pieces.read(manifest.pieces_in(listed))
+    runs: list[tuple[int, bool, list[bytes]]] = []
+    end = -1
+    for number, name in enumerate(manifest.names_in(listed)):
+        offset = place * LIST_SPAN + number * PIECE_BYTES
+        length = min(PIECE_BYTES, content.size_bytes - offset)
+        if name == UNWRITTEN or length <= 0:
+            continue
+        zero = name == ZEROS
+        block = _ZERO_BLOCK[:length] if zero else found.get(name, b"")
+        if len(block) != length:
+            raise Damaged("has pieces that are missing or damaged")
+        if offset != end or runs[-1][1] != zero or (not zero and offset - runs[-1][0] >= most):
+            runs.append((offset, zero, []))
+        runs[-1][2].append(block)
+        end = offset + length
+    return [(at, sum(map(len, run)) if zero else b"".join(run)) for at, zero, run in runs]
+
+
+def span_of(pieces: Pieces, content: Content, place: int) -> bytes:
+    """All that a list of a file stands for. :raises Damaged:"""
+    start = place * LIST_SPAN
+    data = bytearray(min(LIST_SPAN, content.size_bytes - start))
+    for offset, run in runs_of(pieces, content, place, LIST_SPAN) if place in content.lists else ():
+        if isinstance(run, bytes):
+            data[offset - start : offset - start + len(run)] = run
+    return bytes(data)

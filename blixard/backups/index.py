@@ -1,0 +1,129 @@
+"""Which piece is in which pack: a node's cache of the packs' tables. Everything here blocks.
+
+It is an SQLite file in the node's own data directory, so that a backup reads only the tables that
+are new, and a large store takes no memory. Nothing is lost with it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from blixard.backups.packs import Entry
+
+_SCHEMA = """
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = NORMAL;
+PRAGMA journal_size_limit = 16777216;
+CREATE TABLE IF NOT EXISTS packs (
+    id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE NOT NULL, size INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS pieces (
+    digest BLOB, pack INTEGER, offset INTEGER, length INTEGER, compressed INTEGER,
+    PRIMARY KEY (digest, pack)) WITHOUT ROWID;
+CREATE TEMP TABLE noted (digest BLOB PRIMARY KEY) WITHOUT ROWID;
+CREATE TEMP TABLE chosen (pack INTEGER PRIMARY KEY);
+"""
+_AT_ONCE = 512
+_BUSY_SECONDS = 100.0
+
+
+class Index:
+    """One user's connection. Its methods raise sqlite3.Error.
+
+    :param path: None for one that begins empty, and goes with `close`.
+    :param alive: called now and then during a long query.
+    """
+
+    def __init__(self, path: Path | None, alive: Callable[[], None]) -> None:
+        if path is not None:
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+        self._db = sqlite3.connect(path or "", timeout=_BUSY_SECONDS)
+        self._db.set_progress_handler(alive, 1_000_000)
+        try:
+            self._db.executescript(_SCHEMA)
+        except BaseException:
+            self._db.close()
+            raise
+
+    def close(self) -> None:
+        """End the connection."""
+        self._db.close()
+
+    def packs(self) -> dict[str, int]:
+        """The size of each pack that it knows."""
+        return dict(self._db.execute("SELECT name, size FROM packs"))
+
+    def add(self, pack: str, size: int, entries: Iterable[Entry]) -> None:
+        """Take in a pack's table, unless another user was faster."""
+        with self._db:
+            row = self._db.execute("INSERT OR IGNORE INTO packs VALUES (NULL, ?, ?)", (pack, size))
+            if row.rowcount:
+                rows = [(one[0], row.lastrowid, *one[1:]) for one in entries]
+                self._db.executemany("INSERT OR IGNORE INTO pieces VALUES (?, ?, ?, ?, ?)", rows)
+
+    def forget(self, packs: Iterable[str]) -> None:
+        """Drop packs that are gone."""
+        with self._db:
+            self._db.executemany("DELETE FROM packs WHERE name = ?", [(one,) for one in packs])
+            self._db.execute("DELETE FROM pieces WHERE pack NOT IN (SELECT id FROM packs)")
+
+    def find(self, digests: Sequence[bytes]) -> Iterator[tuple[str, Entry]]:
+        """All places of these pieces."""
+        select = (
+            "SELECT name, digest, offset, length, compressed "
+            "FROM pieces CROSS JOIN packs ON id = pack"
+        )
+        for row in self._among(select, digests):
+            yield row[0], Entry(*row[1:])
+
+    def note(self, digests: Iterable[bytes]) -> None:
+        """Keep pieces in mind, for this user alone."""
+        with self._db:
+            rows = [(one,) for one in digests]
+            self._db.executemany("INSERT OR IGNORE INTO noted VALUES (?)", rows)
+
+    def noted(self, digests: Sequence[bytes]) -> set[bytes]:
+        """Those of them that are kept in mind."""
+        return {row[0] for row in self._among("SELECT digest FROM noted", digests)}
+
+    def noted_bytes(self, packs: Iterable[str]) -> dict[str, int]:
+        """How much of each of these packs is noted; a piece counts in the first that has it."""
+        self._choose(packs)
+        return dict(
+            self._db.execute(
+                "SELECT first, sum(length) FROM (SELECT min(name) AS first, length FROM noted "
+                "CROSS JOIN pieces USING (digest) CROSS JOIN chosen USING (pack) "
+                "CROSS JOIN packs ON id = pack GROUP BY noted.digest) GROUP BY first"
+            )
+        )
+
+    def lacks_none(self, packs: Iterable[str]) -> bool:
+        """Whether these packs have all that is noted."""
+        self._choose(packs)
+        lacking = self._db.execute(
+            "SELECT 1 FROM noted WHERE NOT EXISTS (SELECT 1 FROM pieces CROSS JOIN chosen "
+            "USING (pack) WHERE pieces.digest = noted.digest) LIMIT 1"
+        )
+        return not lacking.fetchall()
+
+    def _choose(self, packs: Iterable[str]) -> None:
+        with self._db:
+            self._db.execute("DELETE FROM chosen")
+            choose = "INSERT INTO chosen SELECT id FROM packs WHERE name = ?"
+            self._db.executemany(choose, [(one,) for one in packs])
+
+    def _among(self, select: str, digests: Sequence[bytes]) -> Iterator[Any]:
+        for at in range(0, len(digests), _AT_ONCE):
+            some = digests[at : at + _AT_ONCE]
+            query = f"{select} WHERE digest IN ({','.join('?' * len(some))})"
+            yield from self._db.execute(query, some).fetchall()
+
+
+def discard(path: Path) -> None:
+    """Remove an index that is damaged."""
+    for suffix in ("", "-wal", "-shm"):
+        with suppress(OSError):
+            path.with_name(path.name + suffix).unlink()

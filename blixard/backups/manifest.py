@@ -1,0 +1,202 @@
+"""The file that says what one backup is made of. Pure.
+
+Three lines: the BLAKE3 of the second (hex), a `Head` and a `Body` as JSON. Who lists backups reads
+the first two.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Annotated, Any, NamedTuple, TypeVar
+
+import msgspec
+from msgspec import Meta
+
+from blixard.backups.packs import PIECE_BYTES, Damaged, digest_of
+from blixard.model import validate
+from blixard.model.base import Value
+from blixard.model.boot_state import STATE_MAX
+from blixard.model.errors import BlixardError
+from blixard.model.image import ImageFormat
+from blixard.model.secret import Sealed
+from blixard.model.vm_backup import ID_PATTERN, VmBackup
+from blixard.model.volume import MIB, SIZE_MIB_MAX
+
+T = TypeVar("T")
+
+HEAD_BYTES_MAX = 1 << 20
+BODY_BYTES_MAX = 512 << 20
+LIST_BLOCKS = 256
+"""A list is a piece with the names of so many blocks in a row."""
+LIST_SPAN = LIST_BLOCKS * PIECE_BYTES
+UNWRITTEN = bytes(32)
+"""In a list: the block is the image's; zeros where there is no image."""
+ZEROS = b"\xff" * 32
+"""In a list: the block is all zeros."""
+
+_UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+_FILE = re.compile(rf"([a-z0-9-]{{1,63}})\.({_UUID})\.({ID_PATTERN})")
+_YEAR_9999_MS = 253_370_764_800_000
+_Hex = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
+
+
+class Label(NamedTuple):
+    """What the name of a manifest's file says: the VM, and the backup's id."""
+
+    name: str
+    uuid: str
+    id: str
+
+    @property
+    def file(self) -> str:
+        """That name."""
+        return ".".join(self)
+
+
+class Content(Value, frozen=True):
+    """A disk or a file. `lists` are the names of its lists by their place; where one is left out,
+    all its blocks are UNWRITTEN.
+    """
+
+    size_bytes: Annotated[int, Meta(ge=0, le=SIZE_MIB_MAX * MIB)] = 0
+    lists: dict[int, _Hex] = {}
+
+
+class Image(Value, frozen=True):
+    """What the root disk is built on; `content` is its file."""
+
+    name: str
+    version: str
+    sha256: _Hex
+    format: ImageFormat
+    virtual_size_bytes: Annotated[int, Meta(ge=0, le=SIZE_MIB_MAX * MIB)]
+    metadata: dict[str, str]
+    content: Content
+
+
+class Volume(Value, frozen=True):
+    """A further disk."""
+
+    name: str
+    uuid: str
+    content: Content
+
+
+class Body(Value, frozen=True):
+    """All that a VM is. `spec` is a VmSpec, which only who restores it has to understand.
+
+    `discs` has the SHA-256 of what was in its drives, by their fields of the spec. `checkpoint` is
+    the one at which its disks were read.
+    """
+
+    spec: dict[str, Any]
+    user_data: Sealed | None
+    discs: dict[str, _Hex]
+    checkpoint: str
+    image: Image
+    root: Content
+    volumes: tuple[Volume, ...]
+    variables: Content
+    tpm: Content
+
+    def contents(self) -> Iterator[tuple[str, Content]]:
+        """Each, with what it is in words."""
+        yield "its image", self.image.content
+        yield "its root disk", self.root
+        yield from ((f"volume {one.name}", one.content) for one in self.volumes)
+        yield "its firmware's variables", self.variables
+        yield "its TPM's state", self.tpm
+
+
+class Head(Value, frozen=True):
+    """What a list shows, and what tells whether the rest is whole."""
+
+    backup: VmBackup
+    body_bytes: Annotated[int, Meta(ge=1, le=BODY_BYTES_MAX)]
+    body_blake3: _Hex
+
+
+class Manifest(NamedTuple):
+    """One backup."""
+
+    backup: VmBackup
+    body: Body
+
+
+def label_of(backup: VmBackup) -> Label:
+    """Under which name it is kept."""
+    return Label(backup.name, backup.uuid, backup.id)
+
+
+def read_label(file: str) -> Label | None:
+    """None for a file that is no manifest."""
+    match = _FILE.fullmatch(file)
+    return None if match is None else Label(*match.groups())
+
+
+def written(manifest: Manifest) -> bytes:
+    """The file's content."""
+    body = msgspec.json.encode(manifest.body) + b"\n"
+    head = Head(manifest.backup, len(body), digest_of(body).hex())
+    line = msgspec.json.encode(head) + b"\n"
+    return digest_of(line).hex().encode() + b"\n" + line + body
+
+
+def read_head(label: Label, first: bytes, second: bytes, size: int) -> Head:
+    """By the first two lines of a file of that size. :raises Damaged:"""
+    if first != digest_of(second).hex().encode() + b"\n":
+        raise Damaged("has a damaged beginning")
+    head = _decoded(second, Head)
+    if size != len(first) + len(second) + head.body_bytes:
+        raise Damaged("is not as long as it says")
+    backup = head.backup
+    if label_of(backup) != label:
+        raise Damaged("is that of another backup")
+    try:
+        names = (backup.name, backup.tenant, backup.node, *backup.volumes)
+        for name in (*names, *filter(None, [backup.schedule])):
+            validate.vm_name(name)
+        validate.image_reference(backup.image)
+        validate.text("cluster_id", backup.cluster_id, 64)
+        validate.SPEC["labels"].check(backup.labels, "labels")
+    except BlixardError as error:
+        raise Damaged(f"is not understood: {error.message}") from error
+    numbers = (backup.size_bytes, backup.read_bytes, backup.written_bytes)
+    if not 0 <= backup.created_at_ms < _YEAR_9999_MS or not all(0 <= n < 1 << 63 for n in numbers):
+        raise Damaged("has a time or a size that cannot be")
+    return head
+
+
+def read_body(head: Head, data: bytes) -> Body:
+    """By the third line. :raises Damaged:"""
+    if digest_of(data).hex() != head.body_blake3:
+        raise Damaged("is damaged")
+    body = _decoded(data, Body)
+    if tuple(one.name for one in body.volumes) != head.backup.volumes:
+        raise Damaged("names other volumes than it has")
+    for what, content in body.contents():
+        if not all(0 <= place * LIST_SPAN < content.size_bytes for place in content.lists):
+            raise Damaged(f"has blocks beyond the end of {what}")
+    if max(body.variables.size_bytes, body.tpm.size_bytes) > 4 * STATE_MAX:
+        raise Damaged("has more of a firmware's variables or a TPM's state than there can be")
+    return body
+
+
+def names_in(piece: bytes) -> list[bytes]:
+    """What a list says of each of its blocks. :raises Damaged:"""
+    if len(piece) != LIST_BLOCKS * len(ZEROS):
+        raise Damaged("has a list that is none")
+    return [piece[at : at + len(ZEROS)] for at in range(0, len(piece), len(ZEROS))]
+
+
+def pieces_in(piece: bytes) -> list[bytes]:
+    """The pieces that a list needs. :raises Damaged:"""
+    return [name for name in names_in(piece) if name not in {UNWRITTEN, ZEROS}]
+
+
+def _decoded(data: bytes, kind: type[T]) -> T:
+    try:
+        return msgspec.json.decode(data, type=kind)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        raise Damaged(f"is not understood: {validate.shown(str(error))}") from error

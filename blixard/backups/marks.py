@@ -1,0 +1,80 @@
+"""Packs that no new backup may count on: files in a store's `work`. Everything here blocks.
+
+``damaged-PACK`` is empty. ``retired-TOKEN`` names packs that are about to be removed, one a line,
+and ``waiting-TOKEN`` the leases that were there when they were retired, and have to end first.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.backups import directory as files
+from blixard.backups.directory import PACK, Directory
+from blixard.backups.lease import Lease
+from blixard.backups.packs import Damaged
+
+_RETIRED = re.compile(r"retired-([0-9a-f]{16})")
+_DAMAGED = "damaged-"
+_BYTES_MAX = 64 << 20
+
+
+def damaged(directory: Directory) -> set[str]:
+    """The packs in which somebody has found damage."""
+    names = files.names(directory.work)
+    return {name.removeprefix(_DAMAGED) for name in names if name.startswith(_DAMAGED)}
+
+
+def note_damage(directory: Directory, pack: str) -> None:
+    """So that the next backup writes its pieces anew. A store that is read-only gets none."""
+    with suppress(OSError):
+        files.make(directory.work)
+        files.write(damage_path(directory, pack), ())
+
+
+def damage_path(directory: Directory, pack: str) -> Path:
+    """The mark of a damaged pack."""
+    return directory.work / f"{_DAMAGED}{pack}"
+
+
+def retired(directory: Directory) -> dict[str, set[str]]:
+    """The packs of each mark, by its token."""
+    found = (_RETIRED.fullmatch(name) for name in files.names(directory.work))
+    return {
+        match[1]: set(filter(PACK.fullmatch, _lines(directory.work / match[0]) or ()))
+        for match in found
+        if match is not None
+    }
+
+
+def retire(directory: Directory, lease: Lease, token: str, packs: Iterable[str]) -> None:
+    """Make a mark."""
+    lease.publish(directory.work / f"retired-{token}", ["\n".join(sorted(packs)).encode()])
+
+
+def is_ripe(directory: Directory, lease: Lease, token: str, writers: set[str]) -> bool:
+    """Whether all have ended who may count on the packs of a mark.
+
+    :param writers: the leases that are there, as seen after the mark was made.
+    """
+    path = directory.work / f"waiting-{token}"
+    waiting = _lines(path)
+    if waiting is None and writers:
+        lease.publish(path, ["\n".join(sorted(writers)).encode()])
+    return not (writers if waiting is None else waiting & writers)
+
+
+def lift(directory: Directory, lease: Lease, token: str) -> None:
+    """Remove a mark."""
+    for kind in ("waiting", "retired"):
+        lease.remove(directory.work / f"{kind}-{token}")
+
+
+def _lines(path: Path) -> set[str] | None:
+    try:
+        with files.reading(path) as file:
+            return set(file.read(_BYTES_MAX).decode("ascii", "replace").split())
+    except (FileNotFoundError, Damaged):
+        return None

@@ -1,0 +1,168 @@
+"""Freeing what no backup needs, while other nodes write to the store. Everything here blocks.
+
+A pack goes in two steps. First what is needed of it is copied, and it is retired: no backup that
+begins from then on counts on it. When all that had begun before have ended, what they have come to
+need is copied too, and the pack is removed. So nobody waits for anybody.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Collection
+from typing import NamedTuple
+
+from blixard.backups import lease as leases
+from blixard.backups import manifest, marks
+from blixard.backups.directory import Directory
+from blixard.backups.lease import Lease, Purpose
+from blixard.backups.manifest import Label
+from blixard.backups.packs import Damaged
+from blixard.backups.pieces import Pieces
+
+NEEDED_PERCENT = 75
+"""A pack of which less is needed is written anew."""
+_AT_ONCE = 256
+_ROUND_BYTES = 1 << 30
+"""So much is copied at most before the old packs go."""
+
+
+class Freed(NamedTuple):
+    """What the store shrank by, and what waits for backups that are being taken.
+
+    `hindrance` says why not all was freed; '' where it was.
+    """
+
+    freed_bytes: int = 0
+    waiting_bytes: int = 0
+    hindrance: str = ""
+
+
+class _Unknown(Exception):
+    """Nobody can tell what this backup needs."""
+
+
+class Pruning:
+    """One run, by the only one that has a lease to PRUNE."""
+
+    def __init__(self, directory: Directory, pieces: Pieces, lease: Lease) -> None:
+        self._directory, self._pieces, self._lease = directory, pieces, lease
+        self._labels: set[Label] = set()
+        self._lists: set[str] = set()
+        self._removed_bytes = self._waiting_bytes = 0
+        pieces.spare_bytes = 0
+
+    def run(self) -> Freed:
+        """Free what can be freed now."""
+        hindrance = ""
+        try:
+            writers = self._lease.others(Purpose.WRITE)
+            self._note_needs()
+            for packs in self._rounds(writers):
+                self._retire(packs)
+                self._remove_ripe()
+        except _Unknown as unknown:
+            hindrance = (
+                f"no room is freed while backup {unknown} cannot be read, for nobody knows what it "
+                "needs: delete it, or put its files back"
+            )
+        except OSError as error:
+            if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+                raise
+            hindrance = "the store is too full to write half-empty packs anew: delete more"
+        freed = max(0, self._removed_bytes - self._pieces.written_bytes)
+        return Freed(freed, self._waiting_bytes, hindrance)
+
+    def _note_needs(self) -> None:
+        """Note the pieces of the backups that were not looked at yet."""
+        labels = set(self._directory.labels()) - self._labels
+        self._pieces.look()  # afterwards: their packs were there before them
+        for label in sorted(labels):
+            try:
+                for _, content in self._directory.manifest(label).body.contents():
+                    for name in set(content.lists.values()) - self._lists:
+                        digest = bytes.fromhex(name)
+                        needs = manifest.pieces_in(self._pieces.get(digest))
+                        self._pieces.index.note([digest, *needs])
+                        self._lists.add(name)
+            except FileNotFoundError:
+                continue  # deleted meanwhile
+            except Damaged as error:
+                if self._directory.manifest_path(label).exists():
+                    raise _Unknown(f"{label.id} of {label.name}") from error
+            self._labels.add(label)
+
+    def _rounds(self, writers: Collection[str]) -> list[list[str]]:
+        """The packs that are to go; first those that make room without taking any."""
+        sizes = self._pieces.sizes
+        needed = self._pieces.index.noted_bytes(self._pieces.sound)
+        retired = set[str]().union(*marks.retired(self._directory).values())
+        rounds: list[list[str]] = [[]]
+        copied = _ROUND_BYTES
+        for pack in sorted(sizes.keys() - retired, key=lambda one: (needed.get(one, 0), one)):
+            keeps = needed.get(pack, 0)
+            if leases.wrote(pack, writers) or (keeps and not self._is_wasteful(pack, keeps)):
+                continue
+            if keeps and copied >= _ROUND_BYTES:
+                rounds.append([])
+                copied = 0
+            rounds[-1].append(pack)
+            copied += keeps
+        return rounds
+
+    def _is_wasteful(self, pack: str, keeps: int) -> bool:
+        if keeps * 100 >= self._pieces.sizes[pack] * NEEDED_PERCENT:
+            return False
+        try:  # of small pieces, the table is a large part
+            holds = sum(entry.length for entry in self._directory.entries(pack))
+        except Damaged:
+            return True
+        return keeps * 100 < holds * NEEDED_PERCENT
+
+    def _retire(self, packs: list[str]) -> None:
+        self._pieces.sound -= set(packs)
+        saved = [pack for pack in packs if self._save(pack)]
+        self._pieces.flush()
+        if saved:
+            marks.retire(self._directory, self._lease, os.urandom(8).hex(), saved)
+
+    def _remove_ripe(self) -> None:
+        directory, lease, sizes = self._directory, self._lease, self._pieces.sizes
+        retired = marks.retired(directory)
+        writers = lease.others(Purpose.WRITE)
+        ripe = [token for token in retired if marks.is_ripe(directory, lease, token, writers)]
+        waiting = (pack for token in retired.keys() - ripe for pack in retired[token])
+        self._waiting_bytes = sum(sizes.get(pack, 0) for pack in waiting)
+        if ripe:
+            self._note_needs()
+        for token in ripe:
+            saved = [pack for pack in sorted(retired[token]) if self._save(pack)]
+            self._pieces.flush()
+            for pack in saved:
+                lease.remove(directory.pack_path(pack))
+                lease.remove(marks.damage_path(directory, pack))
+                self._removed_bytes += self._pieces.sizes.pop(pack, 0)
+            marks.lift(directory, lease, token)
+
+    def _save(self, pack: str) -> bool:
+        """See to it that sound packs have what is needed of one; whether it can go then."""
+        pieces = self._pieces
+        try:
+            entries = self._directory.entries(pack)
+        except FileNotFoundError:
+            return True
+        except Damaged:
+            return pieces.index.lacks_none(pieces.sound)  # nobody knows what is in it
+        needed = pieces.index.noted([entry.digest for entry in entries])
+        entries = [entry for entry in entries if entry.digest in needed]
+        whole = True
+        for at in range(0, len(entries), _AT_ONCE):
+            some = entries[at : at + _AT_ONCE]
+            elsewhere = pieces.read_from(pieces.sound, [entry.digest for entry in some])
+            for entry in some:
+                if entry.digest not in elsewhere:
+                    if (piece := pieces.piece_at(pack, entry)) is None:
+                        whole = False  # it stays: a later backup may bring the piece again
+                    else:
+                        pieces.put(entry.digest, piece)
+        return whole

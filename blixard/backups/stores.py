@@ -1,0 +1,130 @@
+"""The stores that a node's settings name. No caller names a path."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import random
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from blixard.backups import directory as files
+from blixard.backups.lease import Purpose
+from blixard.backups.manifest import Content
+from blixard.backups.pruning import Freed, Pruning
+from blixard.backups.visit import Store, Visit, silent
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.validate import shown
+from blixard.model.vm_backup import VmBackupStore
+
+VISITS_MAX = 64
+"""To one store at a time. Each has a thread, which a mount that hangs keeps."""
+AT_ONCE = 4
+"""Backups that a node takes at a time; others wait."""
+PRUNE_TRIES = 20
+
+
+class Stores:
+    """Those of one node.
+
+    :param indexes: the directory for what it remembers of them.
+    :param owner: says who it is among all nodes of all clusters.
+    :param old_keys: files with the keys that other clusters sealed user-data with.
+    """
+
+    def __init__(
+        self,
+        paths: Mapping[str, Path],
+        *,
+        indexes: Path,
+        owner: Callable[[], str],
+        old_keys: Sequence[Path] = (),
+    ) -> None:
+        self.paths, self.old_keys = paths, old_keys
+        self._indexes, self._owner = indexes, owner
+        self._visits: dict[str, set[Visit]] = {name: set() for name in paths}
+        self._held: set[str] = set()
+        self._pruning = {name: asyncio.Lock() for name in paths}
+        self.places = asyncio.Semaphore(AT_ONCE)
+        self.images: dict[str, Content] = {}
+        """What images were found to be made of, by their SHA-256."""
+
+    def named(self, name: str) -> str:
+        """The store that is meant; '' means the only one. :raises BlixardError:"""
+        known = ", ".join(sorted(self.paths))
+        if not self.paths:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                "the node has no store for backups: name a directory in its setting backup.stores, "
+                'as in stores = { nas = "/mnt/nas/blixard" }, and restart it',
+                field="store",
+            )
+        if not name and len(self.paths) > 1:
+            raise invalid("store", f"missing: one of {known}")
+        if name and name not in self.paths:
+            message = f"the node has no backup store {shown(name)} (stores: {known})"
+            raise BlixardError(Code.NOT_FOUND, message, field="store")
+        return name or known
+
+    @asynccontextmanager
+    async def visit(self, name: str, *, indexed: bool = True) -> AsyncIterator[Visit]:
+        """Work in a store.
+
+        :param indexed: whether to believe what the node remembers of its packs.
+        :raises BlixardError: as `named`; at once where the store is known to hang.
+        """
+        name = self.named(name)
+        visits = self._visits[name]
+        if any(one.hangs for one in visits):
+            raise silent(name, self.paths[name])
+        if len(visits) >= VISITS_MAX:
+            message = f"{VISITS_MAX} calls are at work in backup store {name}: try again"
+            raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
+        index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
+        owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
+        visit = Visit(Store(name, self.paths[name], index if indexed else None, owner, self._held))
+        visits.add(visit)
+        visit.ended.add_done_callback(lambda _: visits.discard(visit))
+        try:
+            yield visit
+        finally:
+            await visit.leave()
+
+    async def initialise(self, name: str) -> bool:
+        """Make the directory a store; whether it was none. :raises BlixardError:"""
+        async with self.visit(name) as visit:
+            return await visit.run(lambda store: files.initialise(store.path))
+
+    async def describe(self, name: str) -> VmBackupStore:
+        """How a store is; that it can be written to is tried."""
+        id_, free, problem = "", 0, ""
+        try:
+            async with self.visit(name) as visit:
+                id_ = await visit.run(lambda store: store.directory.id)
+                free = await visit.run(lambda store: store.directory.free_bytes() or 0)
+                await visit.run(lambda store: store.take_lease(Purpose.WRITE))
+        except BlixardError as error:
+            problem = error.message
+        path = str(self.paths[name])
+        return VmBackupStore(name=name, path=path, id=id_, free_bytes=free, problem=problem)
+
+    async def prune(self, name: str, *, tries: int = PRUNE_TRIES) -> Freed:
+        """Free what no backup needs. :raises BlixardError:"""
+        async with self._pruning[self.named(name)], self.visit(name) as visit:
+            for left in reversed(range(tries)):
+                if (freed := await visit.run(_pruned)) is not None:
+                    return freed
+                if left:  # two that came at the same moment have both stepped back
+                    await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - no secret
+        return Freed(hindrance="another node is freeing room in the store: prune it again later")
+
+
+def _pruned(store: Store) -> Freed | None:
+    lease = store.take_lease(Purpose.PRUNE)
+    try:
+        if lease.others(Purpose.PRUNE):
+            return None
+        return Pruning(store.directory, store.pieces, lease).run()
+    finally:
+        store.release()

@@ -1,0 +1,237 @@
+"""One piece of work in a store, with a thread of its own.
+
+A mount that hangs keeps that thread for as long as it likes, and nothing else: no call to it is
+made on the event loop or in a shared thread, and nobody waits for its end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import queue
+import sqlite3
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from functools import cached_property
+from pathlib import Path
+from threading import Thread
+from typing import Any, TypeVar
+
+import structlog
+
+from blixard.backups import index
+from blixard.backups.directory import Directory
+from blixard.backups.index import Index
+from blixard.backups.lease import RENEW_SECONDS, Lease, Purpose
+from blixard.backups.pieces import Pieces
+from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
+
+_log = structlog.get_logger(__name__)
+
+FIRST_SECONDS = 20.0
+"""How long a store may take to show that it is there."""
+PATIENCE_SECONDS = 120.0
+"""How long one step may take from then on, such as writing a pack."""
+_END_SECONDS = 2.0
+
+
+class Store:
+    """What the thread has at hand; each part is opened when it is first needed. It all blocks.
+
+    :param index_path: None where each pack's own table is to be read.
+    :param owner: as in Lease; so is `held`.
+    """
+
+    def __init__(
+        self, name: str, path: Path, index_path: Path | None, owner: str, held: set[str]
+    ) -> None:
+        self.name, self.path, self.index_path = name, path, index_path
+        self._owner, self._held = owner, held
+        self.lease: Lease | None = None
+        self.last_sign, self.patience = time.monotonic(), FIRST_SECONDS
+        self.left = False
+        self._stack = ExitStack()
+
+    @cached_property
+    def directory(self) -> Directory:
+        """Its files."""
+        found = Directory(self.name, self.path, self.tick)
+        self.patience = PATIENCE_SECONDS
+        return found
+
+    @cached_property
+    def pieces(self) -> Pieces:
+        """Its pieces. Who writes takes the lease before."""
+        try:
+            return self._pieces()
+        except sqlite3.Error as error:
+            if not self.discard_index(error):
+                raise
+            return self._pieces()
+
+    def take_lease(self, purpose: Purpose) -> Lease:
+        """It is held until `release` or the visit's end."""
+        self.lease = Lease(self.directory, purpose, self._owner, self._held)
+        return self.lease
+
+    def release(self) -> None:
+        """Give the lease up."""
+        lease, self.lease = self.lease, None
+        if lease is not None:
+            lease.release()
+
+    def tick(self) -> None:
+        """Say that the work goes on. :raises BlixardError: where nobody waits for it any more."""
+        if self.left:
+            raise BlixardError(Code.UNAVAILABLE, "the work was given up")
+        self.alive()
+
+    def alive(self) -> None:
+        """Say that the work goes on."""
+        self.last_sign = time.monotonic()
+        if self.lease is not None:
+            self.lease.keep()
+
+    def discard_index(self, error: sqlite3.Error) -> bool:
+        """Remove the index if that error says it is damaged; whether it did."""
+        if type(error) is not sqlite3.DatabaseError or self.index_path is None:
+            return False
+        _log.warning("a backup store's index is made anew", store=self.name, error=str(error))
+        index.discard(self.index_path)
+        return True
+
+    def close(self) -> None:
+        """Let go of everything."""
+        with suppress(OSError, sqlite3.Error):
+            self._stack.close()
+        self.release()
+
+    def _pieces(self) -> Pieces:
+        directory = self.directory
+        with ExitStack() as stack:
+            known = Index(self.index_path, self.alive)
+            stack.callback(known.close)
+            pieces = Pieces(directory, known, self.lease)
+            stack.callback(pieces.close)
+            self._stack.push(stack.pop_all())
+        return pieces
+
+
+class Visit:
+    """Runs calls on a `Store`, one after the other, until `leave`."""
+
+    def __init__(self, store: Store) -> None:
+        self.name, self._store = store.name, store
+        self._loop = asyncio.get_running_loop()
+        self._calls: queue.SimpleQueue[tuple[Callable[[Store], Any], asyncio.Future[Any]] | None]
+        self._calls = queue.SimpleQueue()
+        self._busy = False
+        self.ended: asyncio.Future[None] = self._loop.create_future()
+        Thread(target=self._work, name=f"backup store {store.name}", daemon=True).start()
+
+    @property
+    def hangs(self) -> bool:
+        """Whether the thread has not been heard of for too long."""
+        return self._busy and time.monotonic() - self._store.last_sign >= self._store.patience
+
+    async def run(self, call: Callable[[Store], T]) -> T:
+        """The call's result. A cancelled caller goes on at once, and the call may go on too.
+
+        :raises BlixardError: for what the file system says, or that it says nothing.
+        """
+        future: asyncio.Future[T] = self._loop.create_future()
+        self._calls.put((call, future))
+        try:
+            while not (await asyncio.wait([future], timeout=self._store.patience / 8))[0]:
+                if self.hangs:
+                    raise silent(self.name, self._store.path)
+            return future.result()
+        finally:
+            if not future.cancel():
+                future.exception()  # seen, should the caller have been cancelled meanwhile
+
+    async def leave(self) -> None:
+        """End the thread, and wait a moment for it to give up its lease."""
+        self._store.left = True
+        self._calls.put(None)
+        if not self.hangs:
+            await asyncio.wait([self.ended], timeout=_END_SECONDS)
+
+    def _work(self) -> None:
+        store = self._store
+        while True:
+            self._busy = False
+            try:
+                item = self._calls.get(timeout=RENEW_SECONDS)
+            except queue.Empty:
+                self._begin()
+                continue
+            self._begin()
+            if item is None:
+                break
+            call, future = item
+            if not future.cancelled():
+                try:
+                    self._tell(future, call(store), None)
+                except Exception as error:
+                    self._tell(future, None, self._translated(error))
+            del item, call, future  # they may hold megabytes
+        store.close()
+        self._busy = False
+        self._tell(self.ended, None, None)
+
+    def _begin(self) -> None:
+        self._store.last_sign = time.monotonic()
+        self._busy = True
+        self._store.alive()
+
+    def _tell(self, future: asyncio.Future[Any], result: object, error: Exception | None) -> None:
+        def deliver() -> None:
+            if future.done():
+                return
+            if error is None:
+                future.set_result(result)
+            else:
+                future.set_exception(error)
+
+        with suppress(RuntimeError):  # the loop has ended meanwhile
+            self._loop.call_soon_threadsafe(deliver)
+
+    def _translated(self, error: Exception) -> Exception:
+        store = self._store
+        if isinstance(error, OSError):
+            found = _of_file_system(store.name, store.path, error)
+        elif isinstance(error, sqlite3.Error):
+            again = store.discard_index(error)
+            found = BlixardError(
+                Code.UNAVAILABLE if again else Code.RESOURCE_EXHAUSTED,
+                f"cannot keep the index of backup store {store.name} in "
+                f"{store.index_path or 'a temporary file'}: {error}"
+                + (": try again, which makes it anew" if again else ""),
+            )
+        else:
+            return error
+        found.__cause__ = error
+        return found
+
+
+def silent(name: str, path: Path) -> BlixardError:
+    """That a store hangs."""
+    message = f"backup store {name} ({path}) does not answer: look at its mount, and its server"
+    return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
+
+
+def _of_file_system(name: str, path: Path, error: OSError) -> BlixardError:
+    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+        message = f"backup store {name} ({path}) is full: delete backups, or give it more room"
+        return BlixardError(Code.RESOURCE_EXHAUSTED, message, field="store")
+    message = f"backup store {name}: {error.filename or path}: {error.strerror or error}"
+    if error.errno == errno.EROFS:
+        message += (
+            "; if it is not mounted so, the daemon's unit keeps it from writing there: sudo "
+            f"systemctl edit blixardd, and in [Service] ReadWritePaths=-{path}"
+        )
+    return BlixardError(Code.FAILED_PRECONDITION, message, field="store")

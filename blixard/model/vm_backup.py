@@ -1,0 +1,83 @@
+"""Backups of VMs, as callers see them. The cluster's own state has blixard.state.backup."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from datetime import UTC, datetime
+
+from blixard.model.base import Value
+from blixard.model.errors import invalid
+from blixard.model.rule import Rule
+from blixard.model.validate import shown
+
+ID_PATTERN = r"[0-9]{8}-[0-9]{6}-[0-9a-f]{8}"
+IDS_MAX = 1000
+"""In one request."""
+
+
+class VmBackup(Value, frozen=True):
+    """One backup, which needs no other. `name`, `uuid`, `tenant`, `node` and `labels` are the VM's
+    at `created_at_ms`, the moment at which its disks were as they are in it.
+
+    `size_bytes` is the size of these disks, `read_bytes` what was read of them, and `written_bytes`
+    what the store grew by. `incremental`: only what had changed was read. `quiesced`: the guest was
+    off, or had frozen its file systems. `schedule` took it; '' where somebody asked for it.
+    `cluster_id` is that of the cluster which the VM was in.
+    """
+
+    id: str = ""
+    store: str = ""
+    name: str = ""
+    uuid: str = ""
+    tenant: str = ""
+    node: str = ""
+    labels: dict[str, str] = {}
+    created_at_ms: int = 0
+    image: str = ""
+    volumes: tuple[str, ...] = ()
+    size_bytes: int = 0
+    read_bytes: int = 0
+    written_bytes: int = 0
+    incremental: bool = False
+    quiesced: bool = False
+    schedule: str = ""
+    cluster_id: str = ""
+
+
+class VmBackupStore(Value, frozen=True):
+    """A store as one node sees it. Nodes that see the same `id` share the directory.
+
+    `problem` says why it cannot be written to; '' where it can.
+    """
+
+    name: str = ""
+    path: str = ""
+    id: str = ""
+    free_bytes: int = 0
+    problem: str = ""
+
+
+def backup_id(at_ms: int, unique: str) -> str:
+    """The id of a backup that was asked for at that time; the same for the same `unique`."""
+    when = datetime.fromtimestamp(at_ms // 1000, UTC)
+    return f"{when:%Y%m%d-%H%M%S}-{hashlib.sha256(unique.encode()).hexdigest()[:8]}"
+
+
+def _check_id(value: str, field: str) -> None:
+    if not re.fullmatch(ID_PATTERN, value):
+        example = "20270131-020000-5f3a9c01"
+        raise invalid(field, f"{shown(value)} is not the id of a backup, which is like {example}")
+
+
+def _check_ids(value: tuple[str, ...], field: str) -> None:
+    if len(value) > IDS_MAX:
+        raise invalid(field, f"{len(value)} are too many: at most {IDS_MAX}")
+    for one in value:
+        _check_id(one, field)
+
+
+BACKUP_ID = Rule(_check_id, {"pattern": f"^{ID_PATTERN}$"})
+BACKUP_IDS = Rule(
+    _check_ids, {"maxItems": IDS_MAX, "items": {"type": "string", **BACKUP_ID.keywords}}
+)

@@ -1,0 +1,72 @@
+"""Finding and deleting backups of VMs, whoever asks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from blixard.backups import directory as files
+from blixard.backups.manifest import Label, label_of
+from blixard.backups.packs import Damaged
+from blixard.backups.pruning import Freed
+from blixard.backups.visit import Store
+from blixard.model.vm_backup import VmBackup
+from blixard.services.core import Core
+
+
+class Found(NamedTuple):
+    """Backups, oldest first; and those of which only the name can be read, with the reason."""
+
+    backups: tuple[VmBackup, ...]
+    unreadable: dict[Label, str]
+
+
+async def find(core: Core, store: str, wanted: Callable[[Label], bool]) -> Found:
+    """:param wanted: is asked in another thread. :raises BlixardError:"""
+    async with core.backups.visit(store) as visit:
+        return await visit.run(partial(_found, wanted=wanted))
+
+
+async def backups_of(core: Core, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
+    """Those of a VM, or of all, oldest first. :raises BlixardError:"""
+    return (await find(core, store, lambda label: uuid in {"", label.uuid})).backups
+
+
+async def delete_backups(core: Core, backups: Sequence[VmBackup], *, store: str) -> Freed:
+    """Delete them, and free what no backup needs any more. :raises BlixardError:"""
+    async with core.backups.visit(store) as visit:
+        own_bytes = await visit.run(partial(_delete, labels=[label_of(one) for one in backups]))
+    freed = await core.backups.prune(store)
+    return freed._replace(freed_bytes=freed.freed_bytes + own_bytes)
+
+
+def _found(store: Store, wanted: Callable[[Label], bool]) -> Found:
+    backups, unreadable = [], {}
+    for label in filter(wanted, store.directory.labels()):
+        try:
+            backups.append(replace(store.directory.head(label).backup, store=store.name))
+        except FileNotFoundError:
+            continue  # deleted meanwhile
+        except Damaged as error:
+            unreadable[label] = f"its manifest {error}"
+    backups.sort(key=lambda one: (one.created_at_ms, one.id))
+    return Found(tuple(backups), unreadable)
+
+
+def _delete(store: Store, labels: Sequence[Label]) -> int:
+    """Durably: no manifest may come back after its pieces have gone."""
+    size = 0
+    paths = [store.directory.manifest_path(label) for label in labels]
+    for path in paths:
+        store.tick()
+        try:
+            size += path.lstat().st_size
+            path.unlink()
+        except FileNotFoundError:
+            continue
+    if size:
+        files.sync(paths[0].parent)
+    return size

@@ -1,0 +1,58 @@
+"""Where the calls about backups of VMs are carried out."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import Any
+
+from blixard.model import requests as r
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code
+from blixard.services.call import Call
+from blixard.state.cluster import ClusterState
+from blixard.state.silence import why_unknown
+
+AGAIN_SECONDS = 0.2
+TRIES = 25
+
+
+def store_node(state: ClusterState, here: str, request: Any) -> str:
+    """The node that opens the store: where a directory is not shared, the VM's has its backups."""
+    if isinstance(request, r.RestoreVmRequest) and request.replace:
+        old = state.vm(request.new_name or request.name)
+        if old is not None:
+            return old.node
+    if request.node:
+        named: str = request.node
+        return named if named in state.nodes else here
+    vm = state.vm(request.name)
+    return here if vm is None or why_unknown(state, vm.node) else vm.node
+
+
+async def following(
+    call: Call, carry_out: Callable[[Call], AsyncGenerator[Value, None]]
+) -> AsyncGenerator[Value, None]:
+    """The items of BackupVm from wherever the VM is.
+
+    :param call: with its request id, by which each node knows the backup.
+    """
+    tries = 0
+    while True:
+        moved = False
+        try:
+            async with aclosing(carry_out(call)) as items:
+                async for item in items:
+                    moved = isinstance(item, r.BackupVmProgress) and bool(item.moved_to)
+                    yield item
+        except BlixardError as error:
+            # The node that it has left may be rebooted at once, and the other not be ready.
+            if error.code is not Code.UNAVAILABLE or not tries:
+                raise
+            tries -= 1
+            await asyncio.sleep(AGAIN_SECONDS)
+            continue
+        if not moved:
+            return
+        tries = TRIES

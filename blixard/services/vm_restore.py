@@ -1,0 +1,168 @@
+"""VmService/RestoreVm: a VM from a backup, as a new one or in the place of one that is there.
+
+All its files are whole on this node before one command records it. Until then nothing that a VM
+has is touched; afterwards its worker exchanges the files (blixard.reconcile.restoring).
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.backups.manifest import Manifest, label_of
+from blixard.backups.packs import Damaged
+from blixard.images.verifying import Progress
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import Outcome
+from blixard.model.secret import user_data_of
+from blixard.model.validate import shown
+from blixard.model.vm import VmSpec
+from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup_commands import BACKUPS_LEVEL
+from blixard.security import secretbox
+from blixard.services import views
+from blixard.services.arrivals import Arrivals
+from blixard.services.core import Core, Decision, Request
+from blixard.services.importing import Finished, watched
+from blixard.services.vm_backup import no_backup, seen
+from blixard.services.vm_landing import made_by
+from blixard.services.vm_restore_decision import Return
+from blixard.services.vm_restore_files import Unpacking, staged
+
+
+class RestoreService:
+    """The handler, with what it needs to bring an image."""
+
+    def __init__(self, arrivals: Arrivals) -> None:
+        self._arrivals = arrivals
+
+    async def restore_vm(
+        self, ctx: Request, request: r.RestoreVmRequest
+    ) -> AsyncIterator[r.RestoreVmProgress]:
+        """How far it is, then the VM."""
+        if (known := ctx.repeated()) is not None:
+            vm = made_by(ctx.core, known, request.new_name or request.name)
+            yield r.RestoreVmProgress(vm=vm, backup=known.memo.decode())
+            return
+        ctx.check_level(BACKUPS_LEVEL)
+        backup = await _chosen(ctx, request)
+        restore = partial(self._restore, ctx, request, backup)
+        items = watched(restore, name=f"restore {backup.name}", total_bytes=0)
+        try:
+            async with aclosing(items):
+                async for item in items:
+                    if isinstance(item, Finished):
+                        yield item.result
+                    else:
+                        yield r.RestoreVmProgress(done_bytes=item[0], total_bytes=item[1])
+        except Damaged as error:
+            raise _unusable(backup.id, backup.name, f"it {error}") from error
+
+    async def _restore(
+        self, ctx: Request, request: r.RestoreVmRequest, backup: VmBackup, progress: Progress
+    ) -> r.RestoreVmProgress:
+        core = ctx.core
+        async with core.backups.visit(backup.store) as visit:
+            found = await visit.run(lambda store: store.directory.manifest(label_of(backup)))
+            if replace(found.backup, store=backup.store) != backup:
+                raise Damaged("was changed meanwhile")
+            spec = replace(_spec(found), user_data=await _user_data(core, request, found))
+            back = Return(ctx, request, Manifest(backup, found.body), spec)
+            foreseen = ctx.rehearse(back.decide(core.state)).vms[back.uuid]
+            await _check_place(core, back)
+            unpacking = Unpacking(core, visit, found.body, progress)
+            await unpacking.check()
+            if request.dry_run:
+                vm = replace(views.vm(foreseen, core.state), uuid="" if back.is_new else back.uuid)
+                return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=back.warnings)
+            async with self._arrivals.importing():
+                outcome = await _bring(ctx, back, unpacking)
+        vm = made_by(core, outcome, foreseen.name)
+        return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=back.warnings)
+
+
+async def _bring(ctx: Request, back: Return, unpacking: Unpacking) -> Outcome:
+    core = ctx.core
+    stored = await unpacking.image()
+    async with core.copies.keep(stored.sha256), staged(core, back.staging_id) as stage:
+        await unpacking.disks(stage.staging, back.volume_uuids, back.spec)
+        memo = back.backup.id.encode()
+        outcome = await stage.commit(
+            partial(ctx.commit, lambda state: Decision(body=back.decide(state, stored), memo=memo))
+        )
+    assert outcome is not None, "there is always something to do"
+    return outcome
+
+
+async def _chosen(ctx: Request, request: r.RestoreVmRequest) -> VmBackup:
+    """The backup with that id, or the newest."""
+    ids = [request.backup] if request.backup else []
+    found = await seen(ctx, request.store, request.name, ids)
+    newest = found.backups[-1] if found.backups else None
+    for label, why in found.unreadable.items():
+        if newest is None or label.id > newest.id:  # an older one is not taken unasked
+            raise _unusable(label.id, label.name, why)
+    if newest is None:
+        field = "backup" if ids else "name"
+        raise no_backup(ctx, request.store, request.name, request.backup, field=field)
+    return newest
+
+
+def _spec(found: Manifest) -> VmSpec:
+    try:
+        spec = msgspec.convert(found.body.spec, VmSpec)
+    except msgspec.ValidationError as error:
+        raise Damaged(f"has a definition of a newer version: {shown(str(error))}") from error
+    if tuple(disk.volume for disk in spec.disks) != found.backup.volumes:
+        raise Damaged("has other volumes than its definition")
+    return spec
+
+
+async def _user_data(core: Core, request: r.RestoreVmRequest, found: Manifest) -> str:
+    sealed = found.body.user_data
+    if sealed is None or request.without_user_data:
+        return ""
+    box: secretbox.SecretBox | None = core.secrets
+    but = ""
+    if sealed.key_id != core.secrets.key_id:
+        try:
+            box = await in_thread(partial(secretbox.find_box, core.backups.old_keys, sealed.key_id))
+        except BlixardError as error:
+            box, but = None, f" (of those that it names, {error.message})"
+    if box is None:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the user-data in backup {found.backup.id} was sealed by another cluster, with key "
+            f"{shown(sealed.key_id)}: copy the file pki/{secretbox.KEY_FILE} of that cluster to "
+            f"{core.node}, and name it in the setting backup.old_keys there{but}; or restore "
+            "the VM without its user-data, which a guest with its old identity does not read again",
+            field="without_user_data",
+        )
+    return box.open(sealed, user_data_of(found.backup.uuid))
+
+
+async def _check_place(core: Core, back: Return) -> None:
+    """The disks of a VM that the cluster has lost may lie where the restored one's would."""
+    directory = core.files.vm(back.uuid).directory
+    if back.uuid not in core.machine.state.vms and await in_thread(directory.exists):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{core.node} still has files of this VM in {directory}: restore it on another node, "
+            "or remove them first; 'blixard vm adopt --list' shows what is left over",
+            field="keep_identity",
+        )
+
+
+def _unusable(id_: str, name: str, why: str) -> BlixardError:
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"backup {id_} of {name} cannot be restored: {why}; 'blixard vm backup verify {name}' says "
+        "which are whole",
+        field="backup",
+    )

@@ -1,0 +1,194 @@
+"""The command that brings a VM back from a backup."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.backups.manifest import Manifest
+from blixard.images.stored import StoredImage
+from blixard.machines import fitting
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model import validate
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import ImageRecord, Restoring, VmRecord
+from blixard.model.tenant import stored as stored_tenant
+from blixard.model.vm import DesiredState, Power, VmSpec
+from blixard.model.volume import MIB
+from blixard.scheduler import nics, restores
+from blixard.scheduler.plan import plan
+from blixard.scheduler.vms import Wish, given_fields
+from blixard.services import checks_images
+from blixard.services.core import Request
+from blixard.services.drawing import draw_uuid
+from blixard.state import restores as rules
+from blixard.state.cluster import ClusterState
+
+
+class Return:
+    """One VM on its way back. `warnings` are those of the last decision.
+
+    :param spec: the backup's, with its user-data in the clear.
+    :raises BlixardError: where the caller may not have it so.
+    """
+
+    def __init__(
+        self, ctx: Request, request: r.RestoreVmRequest, found: Manifest, spec: VmSpec
+    ) -> None:
+        self._ctx, self._request, self._body = ctx, request, found.body
+        self.backup, self._name = found.backup, request.new_name or request.name
+        sizes = (-(-one.content.size_bytes // MIB) for one in found.body.volumes)
+        disks = (replace(one, size_mib=mib) for one, mib in zip(spec.disks, sizes, strict=True))
+        self.spec = replace(
+            spec, disks=tuple(disks), disk_mib=-(-found.body.root.size_bytes // MIB)
+        )
+        validate.vm_spec(self.spec, given_fields(self.spec, ()))
+        self._old = ctx.core.state.vm(self._name) if request.replace else None
+        self._tenant = self._owner()
+        draw = ctx.core.random
+        self.is_new = self._old is None and not request.keep_identity
+        self.uuid = draw_uuid(draw) if self.is_new else (self._old or self.backup).uuid
+        self.staging_id = draw_uuid(draw)
+        self.volume_uuids = [draw_uuid(draw) for _ in spec.disks]
+        self.warnings: tuple[str, ...] = ()
+
+    def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
+        """:param stored: the image; None while it has not been read. :raises BlixardError:"""
+        core, old = self._ctx.core, self._replaced(state)
+        fit = restores.fitted(
+            state,
+            self.spec,
+            self._name,
+            old=old,
+            same=self.uuid == self.backup.uuid,
+            discs=self._body.discs,
+            taken=frozenset(core.machine.state.volumes),
+        )
+        names = {disk.volume for disk in fit.spec.disks}
+        had = () if old is None else [disk.volume for disk in old.spec.disks]
+        going = tuple(state.volumes[name].uuid for name in had if name in names)
+        image = self._image(state, stored)
+        supposed = state if old is None else rules.without(state, old, going)
+        supposed = replace(supposed, images=supposed.images.insert(image.key, image))
+        made = plan(supposed, self._wish(fit.spec, image)).body
+        assert isinstance(made, c.CreateVm)
+        spec = made.vm.spec
+        vm = replace(
+            made.vm,
+            uuid=self.uuid,
+            disk_bytes=self._body.root.size_bytes,
+            spec=replace(
+                spec, network_config=nics.fitted(spec.network_config, self.spec.nics, spec.nics)
+            ),
+            tenant=stored_tenant(self._tenant),
+            restoring=Restoring(
+                id=self.staging_id,
+                store=self.backup.store,
+                backup=self.backup.id,
+                revision=0 if old is None else old.revision,
+                volumes=going,
+            ),
+        )
+        volumes = zip(made.volumes, self.volume_uuids, strict=True)
+        self.warnings = fit.warnings
+        return c.ImportVm(
+            image=image,
+            vm=vm,
+            volumes=tuple(replace(one, uuid=uuid) for one, uuid in volumes),
+            platform=made.platform,
+        )
+
+    def _owner(self) -> str:
+        asked, tenants, old = self._request.tenant, self._ctx.call.principal.tenants, self._old
+        if asked and tenants and asked not in tenants:
+            message = (
+                f"{self._ctx.call.principal.describe()} may act for {', '.join(tenants)} alone"
+            )
+            raise BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
+        if old is None:
+            validate.tenant(asked or self.backup.tenant)
+            return asked or self.backup.tenant
+        if (
+            asked or (old.owner if old.uuid == self.backup.uuid else self.backup.tenant)
+        ) != old.owner:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"VM {old.name} belongs to tenant {old.owner}, and backup {self.backup.id} to "
+                f"{self.backup.tenant}: name {old.owner} as the tenant, if it is to have it",
+                field="tenant",
+            )
+        if self._request.keep_identity and old.uuid != self.backup.uuid:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"VM {old.name} is not the one of backup {self.backup.id}, and keeps its own UUID: "
+                "delete it first, for that one to come back as it was",
+                field="keep_identity",
+            )
+        return old.owner
+
+    def _replaced(self, state: ClusterState) -> VmRecord | None:
+        """The VM whose place it takes. :raises BlixardError: where it has no place."""
+        there, was = state.vm(self._name), self._old
+        if was is None:
+            if there is not None:
+                being = "is being deleted" if there.deleting else "exists"
+                message = f"VM {self._name} {being}: restore it under a new name, or replace it"
+                raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
+            if (twin := state.vms.get(self.uuid)) is not None:
+                who = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
+                message = f"{who} has that identity, and two cannot: replace it, or restore a copy"
+                raise BlixardError(Code.ALREADY_EXISTS, message, field="keep_identity")
+            return None
+        if there is None or (there.uuid, there.owner) != (was.uuid, was.owner):
+            message = f"VM {self._name} was deleted, renamed or handed over meanwhile"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field="replace")
+        if reason := rules.why_not_replaced(state, there):
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
+        if there.node != self._ctx.core.node:
+            message = f"VM {there.name} is on {there.node} now: ask again"
+            raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
+        return there
+
+    def _wish(self, spec: VmSpec, image: ImageRecord) -> Wish:
+        spec = replace(spec, image=image.key)
+        if self._request.networks:
+            spec = replace(spec, nics=fitting.on_networks(spec.nics, self._request.networks))
+        running = self._request.power is Power.RUNNING
+        return Wish(
+            spec=spec,
+            # All of it: what is empty was so, and is not to get a default.
+            given=frozenset(validate.SPEC) - {"name"},
+            state=DesiredState.STARTED if running else DesiredState.STOPPED,
+            on_node=self._ctx.core.node,
+            user_data=self._ctx.core.secrets.fingerprint(spec.user_data),
+            tenant=self._tenant,
+        )
+
+    def _image(self, state: ClusterState, stored: StoredImage | None) -> ImageRecord:
+        """Its record: the cluster's, or else a new one, under the old name where that is free."""
+        was, core = self._body.image, self._ctx.core
+        own = ImageRecord(
+            name=was.name,
+            version=was.version,
+            sha256=was.sha256,
+            format=(stored or was).format,
+            size_bytes=(stored or was.content).size_bytes,
+            virtual_size_bytes=(stored or was).virtual_size_bytes,
+            metadata=was.metadata,
+            holders=(core.node,),
+            tenant=stored_tenant(self._tenant),
+        )
+        validate.image_name(own.name, "backup")
+        validate.image_version(own.version, "backup")
+        checks_images.metadata(own.metadata)
+        there = state.images.get(own.key)
+        if there is None or there.sha256 != own.sha256:
+            there = state.image_by_content(own.sha256)
+        if there is not None:
+            named = replace(own, name=there.name, version=there.version)
+            return replace(named, metadata=there.metadata, tenant=UNSET)
+        for one in (own, replace(own, name=self._name, version=f"vm-{own.sha256[:12]}")):
+            if one.key not in core.machine.state.images:
+                return one
+        raise invalid("new_name", f"its image can be neither {own.key} nor {one.key}: name another")

@@ -1,0 +1,197 @@
+"""The files of a VM that is restored: read from a store, and kept until a command names them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import structlog
+from msgspec import UNSET
+
+from blixard.aiokit.blocking import in_thread
+from blixard.backups import contents
+from blixard.backups.manifest import LIST_SPAN, Body, Content
+from blixard.backups.packs import Damaged
+from blixard.backups.together import each
+from blixard.backups.visit import Store, Visit
+from blixard.images.failures import free_bytes
+from blixard.images.stored import StoredImage
+from blixard.images.verifying import Progress
+from blixard.model.boot_state import BootState, tpm_in
+from blixard.model.errors import BlixardError, Code
+from blixard.model.sizes import format_mib
+from blixard.model.vm import VmSpec
+from blixard.model.volume import MIB
+from blixard.services.core import Core
+from blixard.vm import boot_state
+from blixard.vm.backend import Overlay
+from blixard.vm.checkpoints import READ_BYTES_MAX
+from blixard.vm.files import translate_os_error
+from blixard.vm.staging import STALE_SECONDS, Staging, stale
+
+T = TypeVar("T")
+
+_log = structlog.get_logger(__name__)
+
+_SURE = set(Code) - {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
+"""Failures of a proposal after which it is not carried out."""
+_under_way: set[str] = set()
+
+
+class Unpacking:
+    """What one backup holds, on its way to this node's disk. Its methods raise Damaged too."""
+
+    def __init__(self, core: Core, visit: Visit, body: Body, progress: Progress) -> None:
+        self._core, self._visit, self._body, self._progress = core, visit, body, progress
+        self._done_bytes = self._total_bytes = 0
+
+    async def check(self) -> None:
+        """Refuse what can be told before gigabytes are written. :raises BlixardError:"""
+        body = self._body
+        disks = [body.root, *(one.content for one in body.volumes)]
+        self._total_bytes = await self._visit.run(
+            lambda store: sum(contents.data_bytes(store.pieces, one) for one in disks)
+        )
+        free = await _local(partial(free_bytes, self._core.files.vms))
+        if self._total_bytes > free:  # guests stand still on a full disk
+            raise BlixardError(
+                Code.RESOURCE_EXHAUSTED,
+                f"its disks hold {format_mib(-(-self._total_bytes // MIB))}, and "
+                f"{self._core.node} has {format_mib(free // MIB)} free: choose another node",
+                field="node",
+            )
+
+    async def image(self) -> StoredImage:
+        """The image in this node's store, under all the rules for images."""
+        image, images = self._body.image, self._core.images
+        if (here := await images.get(image.sha256)) is not None:
+            return here
+        self._total_bytes += image.content.size_bytes
+        upload = await images.begin(
+            size=None, declared_format=image.format.value, expected_sha256=image.sha256
+        )
+        async with upload:
+            for place in range(-(-image.content.size_bytes // LIST_SPAN)):
+                data = await self._visit.run(partial(_span, content=image.content, place=place))
+                await upload.write(data)
+                self._count(len(data))
+            return await upload.commit()
+
+    async def disks(self, staging: Staging, volumes: Sequence[str], spec: VmSpec) -> None:
+        """Write all the rest.
+
+        :param volumes: the UUIDs that they get.
+        """
+        body, disk = self._body, staging.files.disk
+        base = Overlay(
+            path=str(disk),
+            base_path=str(self._core.images.path(body.image.sha256)),
+            base_format=body.image.format.value,
+            size_bytes=body.root.size_bytes,
+        )
+        await self._disk(disk, body.root, base)
+        for uuid, volume in zip(volumes, body.volumes, strict=True):
+            await self._disk(staging.volume(uuid), volume.content, None)
+        variables, tpm = [
+            await self._visit.run(partial(_span, content=one, place=0))
+            for one in (body.variables, body.tpm)
+        ]
+        if tpm_in(tpm) != tpm:
+            raise Damaged("has a TPM's state that swtpm did not write")
+        state = BootState(variables=variables, tpm=tpm if spec.tpm else b"")
+        await _local(partial(boot_state.write, staging.files, state, secure_boot=spec.secure_boot))
+
+    async def _disk(self, path: Path, content: Content, base: Overlay | None) -> None:
+        disks = self._core.checkpoints()
+        async with disks.write_disk(str(path), content.size_bytes, base=base) as writer:
+
+            async def write(place: int) -> None:
+                runs = await self._visit.run(
+                    lambda store: contents.runs_of(store.pieces, content, place, READ_BYTES_MAX)
+                )
+                for offset, run in runs:
+                    if isinstance(run, bytes):
+                        await writer.write(offset, run)
+                        self._count(len(run))
+                    elif base is not None:
+                        await writer.zero(offset, run)
+
+            await each(sorted(content.lists), write)
+
+    def _count(self, done_bytes: int) -> None:
+        self._done_bytes += done_bytes
+        self._progress(self._done_bytes, self._total_bytes)
+
+
+class Stage:
+    """A `Staging` while its restore is under way."""
+
+    def __init__(self, core: Core, id_: str) -> None:
+        self._core = core
+        self.staging = Staging(core.files.vms, id_)
+        self.perhaps_named = False
+
+    async def commit(self, propose: Callable[[], Awaitable[T]]) -> T:
+        """Have the files recorded. :raises BlixardError:"""
+        await _local(self.staging.finish)
+        self.perhaps_named = True
+        try:
+            return await propose()
+        except BlixardError as error:
+            self.perhaps_named = error.code not in _SURE
+            raise
+
+
+@asynccontextmanager
+async def staged(core: Core, id_: str) -> AsyncIterator[Stage]:
+    """An empty directory, which goes with the block unless a command may have named it."""
+    stage = Stage(core, id_)
+    _under_way.add(id_)
+    try:
+        await _local(stage.staging.make)
+        yield stage
+    finally:
+        _under_way.discard(id_)
+        if not stage.perhaps_named:
+            await _local(stage.staging.discard)
+
+
+async def remove_leftovers(core: Core) -> None:
+    """Remove the files of restores that a crash has cut off, or whose command was lost."""
+    found = await _local(partial(stale, core.files.vms))
+    found = [one for one in found if one.id not in _under_way]
+    if not found:
+        return
+    await core.consensus.read_index()
+    state = core.machine.state
+    named = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
+    volumes = {volume.uuid for volume in state.volumes.values()}
+    for one in found:
+        if one.id not in named:
+            await _local(partial(one.discard, volumes))
+            _log.info("removed the files of a restore that did not end", id=one.id)
+
+
+async def keep_tidy(core: Core) -> None:
+    """`remove_leftovers`, now and from time to time."""
+    while True:
+        try:
+            await remove_leftovers(core)
+        except BlixardError as error:
+            _log.warning("cannot remove what restores have left", error=str(error))
+        await asyncio.sleep(STALE_SECONDS)
+
+
+async def _local(call: Callable[[], T]) -> T:
+    try:
+        return await in_thread(call)
+    except OSError as error:
+        raise translate_os_error(error, "keeping the restored files") from error
+
+
+def _span(store: Store, content: Content, place: int) -> bytes:
+    return contents.span_of(store.pieces, content, place)

@@ -1,0 +1,58 @@
+"""A node with a store, and a running VM with a volume that both hold something."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from blixard.model.vm import DesiredState, DiskSpec, NicSpec, WaitCondition
+from blixard.vm.fake import content
+from tests.support.node import InProcessNode
+from tests.support.vm_backups import BLOCK, disk, init, noise, volume
+
+IMAGE = noise("image", 2 * BLOCK + 512)
+SECRET = "#cloud-config\npassword: correct-horse\n"
+FAR = 40 << 20
+"""In another list than the disk's start."""
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("blixard.reconcile.worker.RETRY_SECONDS", (0.01, 0.02))
+    monkeypatch.setattr("blixard.services.vm_backup_taking.AGAIN_SECONDS", 0)
+
+
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
+    node = InProcessNode(tmp_path / "first")
+    await node.start()
+    await node.upload(IMAGE)
+    await init(node)
+    await node.apply(
+        image="tiny",
+        disk_mib=64,
+        labels={"team": "shop"},
+        user_data=SECRET,
+        nics=(NicSpec(network="nat"),),
+        disks=(DiskSpec(volume="data", size_mib=32),),
+        state=DesiredState.STARTED,
+    )
+    await node.wait("web1", WaitCondition.RUNNING)
+    content.write(disk(node), BLOCK + 100, noise("root", 3 * BLOCK))
+    content.write(disk(node), FAR, b"far away")
+    content.zero(disk(node), 0, BLOCK)
+    content.write(volume(node, "data"), 5 * BLOCK, noise("data", 2 * BLOCK))
+    yield node
+    await node.stop()
+
+
+@pytest.fixture
+async def other(node: InProcessNode, tmp_path: Path) -> AsyncIterator[InProcessNode]:
+    """A new cluster with the same store."""
+    made = InProcessNode(tmp_path / "second")
+    made.with_backups(node.settings.backup.stores["nas"], old_keys=(str(tmp_path / "old.key"),))
+    await made.start()
+    yield made
+    await made.stop()

@@ -1,0 +1,109 @@
+"""Backups of VMs on a node in this process, whose store is called nas."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Awaitable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError
+from blixard.model.vm import WaitCondition
+from blixard.model.vm_backup import VmBackup
+from blixard.services.vm_backup_taking import take_backup
+from blixard.vm.fake import content
+from blixard.vm.layout import Layout
+from tests.support.node import OUTER, InProcessNode
+
+BLOCK = 64 << 10
+KNOWN_ID = "20270131-020000-5f3a9c01"
+
+
+def noise(seed: object, length: int = BLOCK) -> bytes:
+    """Bytes that do not compress, the same for the same seed."""
+    return random.Random(str(seed)).randbytes(length)
+
+
+async def refusal(call: Awaitable[object]) -> BlixardError:
+    with pytest.raises(BlixardError) as caught:
+        await call
+    return caught.value
+
+
+def store_of(node: InProcessNode) -> Path:
+    return Path(node.settings.backup.stores["nas"])
+
+
+def files_of(store: Path, kind: str) -> list[Path]:
+    return sorted(path for path in (store / kind).rglob("*") if path.is_file())
+
+
+def disk(node: InProcessNode, name: str = "web1") -> Path:
+    return Layout(node.root).vm(node.vm(name).uuid).disk
+
+
+def volume(node: InProcessNode, name: str) -> Path:
+    return Layout(node.root).volume(node.state.volumes[name].uuid)
+
+
+def disks(node: InProcessNode, name: str = "web1") -> list[object]:
+    """All that a guest would read: equal for equal disks."""
+    paths = [disk(node, name), *(volume(node, one.volume) for one in node.vm(name).spec.disks)]
+    return [(one.size_bytes, one.blocks()) for one in map(content.Content, paths)]
+
+
+def _outer(fields: dict[str, Any]) -> dict[str, Any]:
+    return {key: fields.pop(key) for key in OUTER if key in fields}
+
+
+async def init(node: InProcessNode) -> None:
+    await node.call("VmService/InitVmBackupStore", r.InitVmBackupStoreRequest())
+
+
+async def with_known_backup(node: InProcessNode, name: str) -> None:
+    """A store with the backup KNOWN_ID of a VM."""
+    await init(node)
+    await take_backup(node.pipeline.core, node.vm(name).uuid, store="", backup_id=KNOWN_ID)
+
+
+async def back_up(node: InProcessNode, name: str = "web1", **fields: Any) -> VmBackup:
+    outer = _outer(fields)
+    items = node.stream("VmService/BackupVm", r.BackupVmRequest(name=name, **fields), **outer)
+    backup: VmBackup = [item async for item in items][-1].backup
+    return backup
+
+
+async def listed(node: InProcessNode, name: str = "", **fields: Any) -> r.ListVmBackupsReply:
+    outer = _outer(fields)
+    request = r.ListVmBackupsRequest(name=name, **fields)
+    reply: r.ListVmBackupsReply = await node.call("VmService/ListVmBackups", request, **outer)
+    return reply
+
+
+async def verdicts(node: InProcessNode, name: str = "", **fields: Any) -> dict[str, str]:
+    """What is wrong with each backup, by its id."""
+    outer = _outer(fields)
+    request = r.VerifyVmBackupsRequest(name=name, **fields)
+    items = node.stream("VmService/VerifyVmBackups", request, **outer)
+    return {item.backup.id: item.problem async for item in items if item.backup}
+
+
+async def delete(node: InProcessNode, *backups: VmBackup, **outer: Any) -> r.DeleteVmBackupsReply:
+    request = r.DeleteVmBackupsRequest(backups=tuple(one.id for one in backups))
+    reply: r.DeleteVmBackupsReply = await node.call("VmService/DeleteVmBackups", request, **outer)
+    return reply
+
+
+async def restore(node: InProcessNode, name: str = "web1", **fields: Any) -> r.RestoreVmProgress:
+    """The last item, once the VM is made."""
+    outer = _outer(fields)
+    request = r.RestoreVmRequest(name=name, **fields)
+    items = node.stream("VmService/RestoreVm", request, **outer)
+    last: r.RestoreVmProgress = [item async for item in items][-1]
+    if not request.dry_run:
+        await node.wait(request.new_name or name, WaitCondition.DEFINED)
+        await node.until(lambda: node.vm(request.new_name or name).settled)
+    return last
