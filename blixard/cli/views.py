@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
-from blixard.cli import hardware
+from blixard.cli import hardware, protection
 from blixard.cli.clock_views import offset
 from blixard.cli.tables import owned, pairs, table
 from blixard.model.cluster import Member, MemberState, Node, Token
@@ -19,8 +19,9 @@ from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, V
 def vm_table(vms: Sequence[Vm]) -> str:
     """One line a VM."""
     headers = ("NAME", "STATE", "NODE", "VCPUS", "MEMORY", "IMAGE", "ADDRESS")
+    protected = any(vm.status.protection for vm in vms)
     return owned(
-        headers,
+        (*headers, "COPY") if protected else headers,
         (
             (
                 vm.spec.name,
@@ -30,6 +31,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
                 format_mib(vm.spec.memory_mib),
                 vm.image or vm.spec.image,
                 next(iter(vm.status.addresses), ""),
+                *([protection.brief(vm)] if protected else []),
             )
             for vm in vms
         ),
@@ -69,6 +71,7 @@ def vm_details(vm: Vm, *, made: bool = True) -> str:
             *hardware.details(spec),
             ("autostart", _autostart(spec)),
             *((name.replace("_", " "), said) for name, said in _placement(spec.placement)),
+            *protection.details(vm),
             ("labels", mapping(spec.labels)),
             ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
             ("reboot needed", "yes" if status.reboot_required else ""),

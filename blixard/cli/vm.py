@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
-from blixard.cli import fields, first_boot, hardware, vm_guest, vm_power
+from blixard.cli import fields, first_boot, hardware, protection, vm_guest, vm_power
 from blixard.cli.completion import node_names, vm_names
 from blixard.cli.console import Follow, Tail, write_log
 from blixard.cli.network import Nics
@@ -73,6 +73,8 @@ async def create(
     prefer_apart: fields.PreferApart = None,
     prefer_together: fields.PreferTogether = None,
     node_label: fields.NodeLabels = None,
+    copies: protection.Copies = None,
+    copy_every: protection.CopyEvery = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = True,
     wait: Wait = True,
     patience: Patience = None,
@@ -124,6 +126,7 @@ async def create(
         autostart_order=autostart_order,
         autostart_delay_seconds=autostart_delay,
         placement=fields.placement(apart, together, prefer_apart, prefer_together, node_label),
+        protect=protection.protect(copies, copy_every),
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
@@ -204,6 +207,8 @@ async def update(
     prefer_apart: fields.PreferApart = None,
     prefer_together: fields.PreferTogether = None,
     node_label: fields.NodeLabels = None,
+    copies: protection.Copies = None,
+    copy_every: protection.CopyEvery = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all rules and wishes for its place.")
     ] = False,
@@ -266,12 +271,15 @@ async def update(
         autostart_delay_seconds=autostart_delay,
         user_data=user_data,
         placement=PlacementSpec() if anywhere else fields.placement(*place_options),
+        protect=protection.protect(copies, copy_every),
     )
     if not mask and not tenant and platform is None and not home:
         raise typer.BadParameter("say what to change", param_hint="--vcpus, --memory, --label ...")
     before = await session.client.vm(name)
     if place := fields.placement(*place_options, had=before.spec.placement):
         spec = replace(spec, placement=place)
+    if protect := protection.protect(copies, copy_every, before.spec.protect):
+        spec = replace(spec, protect=protect)
     vm = await session.client.update_vm(
         spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home
     )

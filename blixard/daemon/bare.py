@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
+from typing import NoReturn
 
 from blixard.images.ports import FetchOrder
 from blixard.model.base import Value
@@ -78,6 +79,17 @@ class NoTunnels:
     async def open(self, offer: TunnelOffer, sockets: Sockets) -> Tunnel:
         """Raises UNAVAILABLE."""
         raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {offer.node} yet")
+
+
+class NoStandbyWays:
+    """`reconcile.standby_ports.StandbyWays` of a node that reaches no others."""
+
+    def connect(self, holder: str, uuid: str, epoch: int) -> NoReturn:
+        """Raises UNAVAILABLE."""
+        raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {holder} yet")
+
+    def serve(self, admit: object) -> None:
+        """Nobody will connect."""
 
 
 def no_others() -> TransportStatusReply:

@@ -17,6 +17,7 @@ from blixard.observability.metrics import Metrics
 from blixard.reconcile.clocks import Clocks
 from blixard.services.certificates import described
 from blixard.services.core import Certificates
+from blixard.services.protection import age_seconds, is_late
 from blixard.state.cluster import ClusterState
 from blixard.state.old_disks import counted
 
@@ -43,6 +44,16 @@ def update_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, 
         for one in state.operations.values()
         if one.ended and one.plan is UNSET and here == _has_it(one)
     )
+
+
+def update_standbys(metrics: Metrics, state: ClusterState, here: str, now_ms: int) -> None:
+    """Every node tells of all VMs: their own node may be the one that is gone."""
+    protected = [vm for vm in state.vms.values() if vm.spec.protect.copies]
+    metrics.standbys.set_vms(
+        [is_late(vm, now_ms) for vm in protected], [age_seconds(vm, now_ms) for vm in protected]
+    )
+    held = (state.vms[uuid].standby_on(here) for uuid in state.holdings.get(here, ()))
+    metrics.standbys.held_bytes.set(sum(one.size_bytes for one in held if one and one.is_whole))
 
 
 def update_standing(

@@ -15,7 +15,7 @@ from blixard.model.tunnel import TunnelOffer
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.tunnels import messages as m
-from blixard.tunnels.client import Carrier, CarrierProcess, Observer, TunnelEnd, start
+from blixard.tunnels.client import Carrier, CarrierProcess, Observer, Reach, TunnelEnd, start
 from blixard.vm.libvirt.daemon_socket import socket_of
 from blixard.vm.migrating import Sockets
 
@@ -60,6 +60,10 @@ class MigrationTunnels:
             path = self._hypervisor() if stream == "control" else getattr(sockets, stream)
             return await tunnel_sockets.connect(path)
 
+        return await self.admit_to(peer, operation, reach)
+
+    async def admit_to(self, peer: str, operation: str, reach: Reach) -> TunnelOffer:
+        """As `admit`, for streams that end wherever `reach` connects to."""
         who = peer_of(self._me.cluster_id, self._found(peer))
         port, ticket = await self.carrier.admit(who, operation, reach)
         return TunnelOffer(
@@ -95,6 +99,13 @@ class MigrationTunnels:
         finally:
             for one in listening:
                 one.close()
+
+    async def open_one(self, offer: TunnelOffer, connected: socket.socket) -> TunnelEnd:
+        """As `open`, for one connection that is there already. The caller closes its own socket."""
+        offer.check()
+        member = self._found(offer.node)
+        who, host = peer_of(self._me.cluster_id, member), await host_of(offer.host, member)
+        return await self.carrier.open(who, host, offer, [connected], on_end=lambda: None)
 
     async def adopt(self, credentials: NodeCredentials) -> None:
         """Show another certificate on new lanes."""

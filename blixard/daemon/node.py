@@ -27,6 +27,7 @@ from blixard.daemon.audited import audited, open_trail
 from blixard.daemon.backup_stores import backup_stores
 from blixard.daemon.bare import (
     NoImages,
+    NoStandbyWays,
     NoTunnels,
     Stays,
     Unseen,
@@ -37,7 +38,7 @@ from blixard.daemon.bare import (
 )
 from blixard.daemon.description import describe
 from blixard.daemon.engines import make_engine
-from blixard.daemon.gauges import update_gauges, update_host, update_standing
+from blixard.daemon.gauges import update_gauges, update_host, update_standbys, update_standing
 from blixard.daemon.guest_access import GuestAccess
 from blixard.daemon.image_parts import make_fetcher, make_scrub, make_store
 from blixard.daemon.metered import MeteredConsensus
@@ -58,6 +59,7 @@ from blixard.reconcile.image_copies import CopyPorts, ImageCopies
 from blixard.reconcile.image_loop import ImageLoop
 from blixard.reconcile.member_loop import MemberPorts
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.standby_ports import StandbyPorts, StandbyWays
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.security.audit.trail import Trail
 from blixard.security.issuing import Issuer
@@ -156,6 +158,7 @@ class Node:
         self.fetcher = make_fetcher(settings, self.images)
         self.image_mover: ImageMover = NoImages()
         self.tunnels: Tunnels = NoTunnels()
+        self.standby_ways: StandbyWays = NoStandbyWays()
         self._image_health = ImageHealth(
             settings.node.name, self.images, lambda: self._machine.state, self._propose
         )
@@ -261,9 +264,16 @@ class Node:
         record = await describe(self.settings, backend, address)
         await self._presence.describe(record)
         self._update_gauges()  # moves are counted that end from now on
+        ports = self._ports(backend)
         work = self._guests.work = VmWork(
             self.settings,
-            self._ports(backend),
+            ports,
+            standbys=StandbyPorts(
+                vms=ports,
+                ways=self.standby_ways,
+                now_ms=self.clocks.now_ms,
+                sent=self.metrics.standbys.sent,
+            ),
             images=self.images,
             tunnels=self.tunnels,
             ask=self._ask,
@@ -468,6 +478,7 @@ class Node:
     async def _measure(self, certificates: Certificates) -> None:
         await update_host(self.metrics, self.images, certificates)
         self._update_gauges()
+        update_standbys(self.metrics, self.state, self.settings.node.name, self.clocks.now_ms())
         update_standing(self.metrics, self.state, self._membership.standing(), self.clocks)
 
     def _update_gauges(self) -> None:

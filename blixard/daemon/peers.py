@@ -26,6 +26,7 @@ from blixard.daemon.member_address import member_address, moves
 from blixard.daemon.member_calls import MemberCalls
 from blixard.daemon.migration_tunnels import MigrationTunnels
 from blixard.daemon.node import Node
+from blixard.daemon.standby_ways import TunnelWays
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
@@ -134,7 +135,7 @@ class MemberListener:
             name=self._name_of,
             metrics=self._node.metrics.transports,
         )
-        self._wire.lines = self._calls.lines
+        grpc_lines, self._wire.lines = self._wire.lines, self._calls.lines
         await self._wire.listen(settings.bind_address, self._node.engine)
         self._switch.on = self._wire
         if self._settings.p2p.enable_image_sharing:
@@ -149,6 +150,9 @@ class MemberListener:
             observer=self._node.metrics.migrations,
             on_failure=self._node.on_failure,
         )
+        ways = TunnelWays(grpc_lines, self._tunnels, lambda: self._node.state)
+        self._node.standby_ways = ways
+        self._wire.serve_standbys(ways.answer)
         self._begin(self._follow(self._wire, self._calls), "removed members")
         self._begin(self._follow_moves(self._wire, self._calls), "this host's address")
         if not self._node.engine.identity.agent:  # an agent goes to members by itself

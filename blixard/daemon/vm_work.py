@@ -12,6 +12,7 @@ from blixard.images.store import ImageStore
 from blixard.model.operation import OperationRecord
 from blixard.model.record import VmRecord
 from blixard.reconcile.boot_loop import BootLoop
+from blixard.reconcile.holder_loop import HolderLoop
 from blixard.reconcile.lone_starts import LoneStarts
 from blixard.reconcile.loop import ReconcileLoop
 from blixard.reconcile.migration_loop import MigrationLoop
@@ -19,7 +20,9 @@ from blixard.reconcile.migration_ports import Ask, MigrationPorts
 from blixard.reconcile.nat_loop import NatLoop
 from blixard.reconcile.old_disk_loop import OldDiskLoop
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.protect_loop import ProtectLoop
 from blixard.reconcile.room_loop import RoomLoop, RoomPorts
+from blixard.reconcile.standby_ports import StandbyPorts
 from blixard.reconcile.volume_loop import VolumeLoop
 from blixard.vm.forwarding import Forwarding
 from blixard.vm.layout import Layout
@@ -37,6 +40,7 @@ class VmWork:
         settings: Settings,
         ports: Ports,
         *,
+        standbys: StandbyPorts,
         images: ImageStore,
         tunnels: Tunnels,
         ask: Ask,
@@ -61,6 +65,8 @@ class VmWork:
             on_failure=on_failure,
         )
         self._vms.on_change = self._migrations.changed
+        self._protect = ProtectLoop(standbys, on_failure=on_failure)
+        self._holder = HolderLoop(standbys, on_failure=on_failure)
         self._boot = BootLoop(
             ports,
             boot_id=host.boot_id(),
@@ -99,10 +105,12 @@ class VmWork:
         self._volumes.start()
         self._room.start()
         self._nat.start()
+        self._holder.start()
 
     def _begin(self) -> None:
         self._vms.start()
         self._migrations.start()
+        self._protect.start()
 
     async def admit(self, one: OperationRecord) -> bytes:
         """As MigrationLoop.admit."""
@@ -116,5 +124,5 @@ class VmWork:
         """Stop between steps, and keep the guests; one part's failure spares the others."""
         async with AsyncExitStack() as stack:
             vms = (self._vms, self._migrations, self._boot, self._alone, self._old_disks)
-            for part in (self._volumes, self._room, self._nat, *vms):
+            for part in (self._volumes, self._room, self._nat, *vms, self._holder, self._protect):
                 stack.push_async_callback(part.close)

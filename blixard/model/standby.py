@@ -6,6 +6,49 @@ from blixard.model.base import Value
 
 PROTECT_LEVEL = 12
 """The command level from which VMs have standby copies on other nodes."""
+COPIES_MAX = 3
+EVERY_SECONDS = 60
+EVERY_SECONDS_MAX = 86_400
+
+
+class Protect(Value, frozen=True):
+    """How many other nodes keep a copy of a VM, and how often it is renewed; 0: each minute."""
+
+    copies: int = 0
+    every_seconds: int = 0
+
+    def complete(self) -> Protect:
+        """The one form of all that mean the same."""
+        every = self.every_seconds or EVERY_SECONDS
+        return Protect(copies=self.copies, every_seconds=every) if self.copies else Protect()
+
+
+class Standby(Value, frozen=True):
+    """One copy as callers see it. `taken_at_ms` is 0 until it is whole.
+
+    `age_seconds` is how much of the guest's work it may lack: 0 where that has been off since.
+    `late`: it is not whole, or much older than the interval. `message` says what is in the way.
+    """
+
+    node: str = ""
+    taken_at_ms: int = 0
+    age_seconds: int = 0
+    size_bytes: int = 0
+    late: bool = False
+    message: str = ""
+
+
+class Protection(Value, frozen=True):
+    """A VM's copies. `taken_at_ms` and `age_seconds` are those of the newest whole one.
+
+    `late`: fewer copies are in time than it is to have.
+    """
+
+    copies: tuple[Standby, ...] = ()
+    taken_at_ms: int = 0
+    age_seconds: int = 0
+    late: bool = False
+    message: str = ""
 
 
 class StandbyRecord(Value, frozen=True):

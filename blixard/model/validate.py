@@ -17,6 +17,7 @@ from blixard.model.forward import FORWARDS
 from blixard.model.placement import PlacementSpec
 from blixard.model.rule import NO_RULE, Rule, check_fields, optional, or_empty
 from blixard.model.spelling import MAC_PATTERN
+from blixard.model.standby import COPIES_MAX, EVERY_SECONDS_MAX
 from blixard.model.tenant import SHARED
 from blixard.model.vm import NAT_NETWORK, DiskSpec, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, Field, FieldType
@@ -398,6 +399,20 @@ PLACEMENT: Mapping[str, Rule] = {
 }
 
 
+def _at_most(most: int, unit: str) -> Rule:
+    def check(value: int, field: str) -> None:
+        if not 0 <= value <= most:
+            raise invalid(field, f"{value} is out of range: 0 to {most} {unit}")
+
+    return Rule(check, {"minimum": 0, "maximum": most})
+
+
+PROTECT: Mapping[str, Rule] = {
+    "copies": _at_most(COPIES_MAX, "copies"),
+    "every_seconds": _at_most(EVERY_SECONDS_MAX, "seconds"),
+}
+
+
 def _of_spec(row: Field) -> Rule:
     """The rule that a row of the field table comes to."""
     if row.name == "name":
@@ -416,6 +431,8 @@ def _of_spec(row: Field) -> Rule:
         return Rule(disks, {"maxItems": row.maximum})
     if row.type is FieldType.PLACEMENT:
         return Rule(placement, {})
+    if row.type is FieldType.PROTECT:
+        return Rule(lambda value, field: check_fields(value, PROTECT, f"{field}."), {})
     if row.type is FieldType.INTEGER:
         limits = {"minimum": row.minimum, "maximum": row.maximum}
         return Rule(partial(_integer, row), or_empty(limits, 0) if row.minimum else limits)

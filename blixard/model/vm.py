@@ -10,6 +10,7 @@ from blixard.model.base import Value
 from blixard.model.forward import Forward
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
+from blixard.model.standby import Protect, Protection
 
 
 class VmState(StrEnum):
@@ -183,6 +184,7 @@ class VmSpec(Value, frozen=True):
     secure_boot: bool = False
     hyperv: bool = False
     drivers: str = ""
+    protect: Protect = Protect()
 
     @property
     def most_vcpus(self) -> int:
@@ -200,7 +202,7 @@ class VmStatus(Value, frozen=True):
 
     `agent_connected`: a guest agent is there, and `addresses` are those that it tells. `vcpus`
     and `memory_mib` are what the running guest has now; 0 while it is off. `machine` is its machine
-    type.
+    type. `protection` is None for a VM without standby copies.
     """
 
     state: VmState = VmState.CREATING
@@ -212,6 +214,7 @@ class VmStatus(Value, frozen=True):
     vcpus: int = 0
     memory_mib: int = 0
     machine: str = ""
+    protection: Protection | None = None
 
 
 class SnapshotState(StrEnum):

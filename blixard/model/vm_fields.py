@@ -12,6 +12,7 @@ from operator import attrgetter, ne
 
 from blixard.model.base import Value
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
 
@@ -35,6 +36,7 @@ class FieldType(StrEnum):
     CHOICE = "one of several words"
     DISK_LIST = "list of disks"
     PLACEMENT = "rules and wishes"
+    PROTECT = "copies and their interval"
 
 
 class Field(Value, frozen=True):
@@ -370,6 +372,18 @@ FIELDS: tuple[Field, ...] = (
         maximum=160,
         redefines=True,
         changes_from_level=11,
+    ),
+    Field(
+        name="protect",
+        type=FieldType.PROTECT,
+        help="How many other nodes keep a copy of the VM's disks, from which it can be recovered, "
+        "and how often they get what has changed: each minute unless every_seconds says otherwise. "
+        "0 copies removes them.",
+        example="{copies: 1, every_seconds: 60}",
+        change=Change.LIVE,
+        default_text="no copies",
+        maximum=COPIES_MAX,
+        changes_from_level=PROTECT_LEVEL,
     ),
 )
 

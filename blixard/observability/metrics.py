@@ -19,6 +19,7 @@ from prometheus_client.registry import Collector
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
+from blixard.observability.standby_metrics import StandbyMetrics
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 
@@ -96,6 +97,7 @@ class Metrics:
         )
         self.image_transfers = ImageTransferMetrics(self.registry)
         self.migrations = MigrationMetrics(self.registry)
+        self.standbys = StandbyMetrics(self.registry)
         self.transports = TransportMetrics(self.registry)
         self._vm_states: set[str] = set()
 

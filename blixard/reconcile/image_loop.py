@@ -244,5 +244,6 @@ def _relevant(state: ClusterState, node: str) -> tuple[object, ...]:
         state.launches,
         state.image_rules,
         state.residents.get(node),
+        state.holdings.get(node),
         state.level,
     )

@@ -59,6 +59,8 @@ def wants(
     if here is None or not here.shares_images:
         return ()
     needed, guesses, waited = users_on(state, node), predicted(state, node), missing_ms or {}
+    standbys = (state.vms[uuid] for uuid in sorted(state.holdings.get(node, ())))
+    held = {sha256: vm for vm in standbys for _, sha256 in vm.images}
     found = []
     for sha256, records in contents(state).items():
         whole = sources(records)
@@ -71,6 +73,8 @@ def wants(
             if sha256 in needed:
                 who = user_named(state, needed[sha256])
                 reason = Priority.BOOT, f"{who} needs it, and the copy here is damaged or gone"
+        if reason is None and sha256 in held:
+            reason = Priority.REPLICA, f"the copy of {user_named(state, held[sha256])} needs it"
         reason = reason or asked_for(records, here)
         reason = reason or _copy_due(state, records, here, waited.get(sha256, 0))
         if reason is None and sha256 in guesses:

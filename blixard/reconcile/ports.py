@@ -31,7 +31,8 @@ class Ports:
     `user_data(record)` opens a VM's sealed user-data; it raises FAILED_PRECONDITION. Whoever makes,
     starts or removes something takes one of the `places`, and waits for nobody else meanwhile.
     `held` are the VMs whose start waits for others, after a boot of the host. `remarks` are what
-    other loops have to say in the status of a VM, by its UUID.
+    other loops have to say in the status of a VM, by its UUID. `before_off` are awaited with the
+    UUID of a guest that has shut down, before the cluster is told so.
     """
 
     node: str
@@ -49,4 +50,5 @@ class Ports:
     places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(PLACES))
     held: set[str] = field(default_factory=set)
     remarks: dict[str, str] = field(default_factory=dict)
+    before_off: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
     hands: Hands = field(default_factory=Hands)

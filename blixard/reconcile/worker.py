@@ -169,6 +169,9 @@ class Worker:
             new = report(record, seen, done=planned.step is Step.NOTHING)
             if not is_off(seen) and (remark := self._ports.remarks.get(self._uuid)):
                 new = replace(new, message="; ".join(filter(None, (new.message, remark))))
+            if new.state is VmState.STOPPED and _was_on(record) and not record.stop_force:
+                for finish in self._ports.before_off:
+                    await finish(self._uuid)
             await self._report(record, new)
             due = planned.step is Step.NOTHING and due_when_settled(record)
             return Wake(0.0) if due else Wake(planned.wake_seconds)
@@ -387,6 +390,10 @@ class Worker:
         except BlixardError as unsaid:
             _log.warning("cannot report", vm=record.name, error=str(unsaid))
         return wake
+
+
+def _was_on(record: VmRecord) -> bool:
+    return record.report.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}
 
 
 def _delay(attempt: int) -> float:

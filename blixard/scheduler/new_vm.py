@@ -9,6 +9,7 @@ from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.placement import ANY_NODE, PlacementSpec
 from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.standby import Protect
 from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
@@ -109,6 +110,7 @@ def _complete(state: ClusterState, wish: Wish, image: ImageRecord) -> VmSpec:
         nics=nics.complete(state, spec.name, wanted, ()),
         disks=disks,
         placement=spec.placement.in_order() if "placement" in wish.given else PlacementSpec(),
+        protect=spec.protect.complete() if "protect" in wish.given else Protect(),
     )
 
 

@@ -6,6 +6,7 @@ from blixard.model import command as c
 from blixard.model import hardware
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import NodeRecord
+from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.levels import why_not_yet
@@ -17,6 +18,7 @@ _SINCE = {
     "autostart_delay_seconds": c.AUTOSTART_LEVEL,
     "placement": c.PLACEMENT_LEVEL,
     **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
+    "protect": PROTECT_LEVEL,
 }
 """Fields that members from before a feature level cannot read."""
 

@@ -279,6 +279,8 @@ def _merged(state: ClusterState, record: VmRecord, wish: Wish) -> VmSpec:
     values = {name: getattr(wish.spec, name) for name in wish.given - {"user_data"}}
     if "placement" in values:
         values["placement"] = wish.spec.placement.in_order()
+    if "protect" in values:
+        values["protect"] = wish.spec.protect.complete()
     for name, value in list(values.items()):
         have = getattr(record.spec, name)
         if value == have or _means_the_same(record, name, value):

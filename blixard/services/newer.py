@@ -12,6 +12,7 @@ from typing import Any
 from blixard.model import command as c
 from blixard.model import hardware
 from blixard.model.errors import BlixardError, Code
+from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
 from blixard.model.vm_recovery import RECOVERY_LEVEL
 from blixard.services.call import Call
@@ -45,6 +46,7 @@ _SPEC = {
     "autostart_delay_seconds": c.AUTOSTART_LEVEL,
     "placement": c.PLACEMENT_LEVEL,
     **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
+    "protect": PROTECT_LEVEL,
 }
 _EMPTY = VmSpec()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from enum import Enum
 from functools import lru_cache
 from typing import Any
@@ -15,12 +16,14 @@ from blixard.model.image import Image
 from blixard.model.placement import GROUPS, PlacementSpec
 from blixard.model.record import ImageRecord, NodeRecord, TokenRecord, VmRecord
 from blixard.model.snapshot import SnapshotRecord
+from blixard.model.standby import Protect
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
 from blixard.model.vm_fields import BY_NAME, values
 from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.placement import why_elsewhere
 from blixard.scheduler.vms import Declared
+from blixard.services.protection import protection
 from blixard.services.yaml_text import dump
 from blixard.state.capacity import load
 from blixard.state.cluster import ClusterState
@@ -47,6 +50,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         vcpus=0 if report.vcpus is msgspec.UNSET else report.vcpus,
         memory_mib=0 if report.memory_mib is msgspec.UNSET else report.memory_mib,
         machine=report.machine or "",
+        protection=protection(record, state, time.time_ns() // 1_000_000),
     )
     if not (why := why_unknown(state, record.node)):
         return seen
@@ -121,6 +125,8 @@ def vm_text(declared: Declared | None) -> str:
     for name, plain in _PLAIN_HARDWARE:
         if shown[name] == plain:
             del shown[name]
+    if not spec.protect.copies:
+        del shown["protect"]
     if tenant:
         shown["tenant"] = tenant
     if home:
@@ -141,6 +147,8 @@ def _entry(name: str, value: Any) -> str:
     match value:
         case Enum():
             value = value.value
+        case Protect():
+            value = msgspec.structs.asdict(value)
         case tuple() if name == "nics":
             value = [
                 {"network": nic.network, "mac": nic.mac}

@@ -250,6 +250,11 @@ def _files(state: ClusterState, node: str, vm: VmRecord, brings: int) -> tuple[i
         if uuid != vm.uuid and (other := state.vms.get(uuid)) is not None:
             images |= _missing_images(state, node, other)
             moved += _to_move(state, node, other)
+    for uuid in state.holdings.get(node, ()):
+        other = state.vms[uuid]
+        if uuid != vm.uuid and (one := other.standby_on(node)) is not None and not one.is_whole:
+            images |= _missing_images(state, node, other)
+            moved += one.size_bytes
     own = _missing_images(state, node, vm)
     more = sum(size for sha256, size in own.items() if sha256 not in images)
     return _mib(sum(images.values()) + moved), _mib(more + brings + _to_move(state, node, vm))

@@ -42,10 +42,15 @@ def wanted_replicas(state: ClusterState, records: Iterable[ImageRecord]) -> int:
 
 
 def users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
-    """The first VM of a node that each content is needed for, see VmRecord.images."""
+    """The first VM of a node that each content is needed for, see VmRecord.images; else the first
+    of which it keeps a standby copy.
+    """
     found: dict[str, VmRecord] = {}
     vms = sorted(
         (state.vms[uuid] for uuid in state.residents.get(node, ())), key=lambda vm: vm.name
+    )
+    vms += sorted(
+        (state.vms[uuid] for uuid in state.holdings.get(node, ())), key=lambda vm: vm.name
     )
     for vm in vms:
         for _, sha256 in vm.images:
@@ -107,6 +112,7 @@ def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[st
         # Who may change the image need not know of other tenants' VMs on the same content.
         told = any(image.owner in {vm.owner, SHARED} for image in records)
         which = f"VM {vm.name}" if told else "another tenant's VM"
+        which = which if vm.node == node else f"the copy of {which}"
         return f"{which} on {node} needs image {name}"
     here = state.nodes.get(node)
     for image in records:

@@ -12,8 +12,10 @@ SNAPSHOT = "Snapshot"
 FOLLOW = "Follow"
 READ_INDEX = "ReadIndex"
 IMAGE = "Image"
-PURPOSES = (MESSAGES, PROPOSE, SNAPSHOT, FOLLOW, READ_INDEX, IMAGE)
-"""What a line is for. A member has one of each kind to another one, but any number for images."""
+STANDBY = "Standby"
+PURPOSES = (MESSAGES, PROPOSE, SNAPSHOT, FOLLOW, READ_INDEX, IMAGE, STANDBY)
+"""What a line is for. A member has one of each kind to another one, but any number for images
+and standby copies."""
 
 ACCEPTED = b""
 """An answer's first frame: the caller is let in, and what it sent on an earlier line is dealt with.

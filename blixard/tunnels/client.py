@@ -20,6 +20,7 @@ from blixard.sidecar.keeper import Keeper
 from blixard.sidecar.messages import Answer, Message
 from blixard.sidecar.process import Kind, Sidecar
 from blixard.tunnels import messages as m
+from blixard.tunnels import names
 
 CARRIER = Kind("blixard.tunnels", "the process that carries migrations", m.to_daemon)
 CarrierProcess = Sidecar[m.ToDaemon]
@@ -140,7 +141,7 @@ class Carrier:
     ) -> TunnelEnd:
         """Open a tunnel for what connects to these: the sockets of names.STREAMS, in that order.
 
-        The process gets copies: the caller closes its own.
+        Or for one socket that is connected. The process gets copies: the caller closes its own.
 
         :param host: the IP address to connect to.
         :param on_end: as `TunnelEnd` has it. Where this raises, it may have been called or not.
@@ -211,7 +212,8 @@ class Carrier:
 
     def _over(self, end: TunnelEnd, why: str) -> None:
         del self._ends[end.number]
-        _log.info("a tunnel has ended", operation=end.operation, node=end.peer, why=why)
+        log = _log.debug if end.operation.startswith(names.OF_COPY) else _log.info
+        log("a tunnel has ended", operation=end.operation, node=end.peer, why=why)
         end.over(why)
 
     async def _reach(self, process: CarrierProcess, asked: m.Reach) -> None:

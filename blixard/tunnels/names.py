@@ -6,6 +6,8 @@ import hashlib
 
 STREAMS = ("control", "disks", "memory", "files")
 """The sockets of a migration, as vm.migrating.Sockets has them."""
+OF_COPY = "copy of "
+"""With a VM's UUID, stands for an operation where a tunnel carries a standby copy."""
 
 
 def of_tunnel(operation: str) -> str:

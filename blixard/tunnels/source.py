@@ -21,7 +21,8 @@ Dial = Callable[[str, bytes], SocketLink]
 class Source:
     """See the module.
 
-    :param listening: the sockets of names.STREAMS, in that order.
+    :param listening: the sockets of names.STREAMS, in that order. Or one that is connected,
+        which is carried as the first of them.
     """
 
     def __init__(
@@ -44,6 +45,9 @@ class Source:
         pulse = self._dial(names.of_tunnel(operation), ticket)
         in_thread("tunnel", self._tunnel.live, pulse, self._said)
         self._tunnel.met()
+        if len(self._listening) == 1:
+            in_thread("connected", self._carry, names.STREAMS[0], self._listening[0])
+            return
         for stream, listening in zip(names.STREAMS, self._listening, strict=True):
             in_thread(stream, self._accept, stream, listening)
 

@@ -43,6 +43,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "VMs have failed on {{ $labels.instance }}: {{ $value }}"
+      - alert: BlixardCopyTooOld
+        expr: max by (job) (blixard_cluster_protected_vms{copies="late"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "VMs whose copies on other nodes are too old or missing: {{ $value }}"
       # A counter appears with its first event, in which increase() alone sees none.
       - alert: BlixardMoveFailed
         expr: >

@@ -104,3 +104,15 @@ tests:
           - exp_labels: {severity: warning, instance: n1, method: StopVm, code: internal}
             exp_annotations: {summary: "StopVm failed inside the daemon on n1"}
       - {alertname: BlixardDefect, eval_time: 50m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_cluster_protected_vms{job="blixard", instance="n1", copies="late"}', values: 0 0 2x60}
+      - {series: 'blixard_cluster_protected_vms{job="blixard", instance="n2", copies="late"}', values: 0 0 2x60}
+      - {series: 'blixard_cluster_protected_vms{job="blixard", instance="n1", copies="in_time"}', values: 5x60}
+    alert_rule_test:
+      - alertname: BlixardCopyTooOld
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard}
+            exp_annotations: {summary: "VMs whose copies on other nodes are too old or missing: 2"}
+      - {alertname: BlixardCopyTooOld, eval_time: 6m}

@@ -46,14 +46,15 @@ def test_empty_newer_fields_are_left_out(cls: type[Value]) -> None:
 def test_a_spec_that_says_nothing_newer_has_its_older_form() -> None:
     """In the middle of a request, and not in a text that looks like it."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
+    newest = {*hardware.FIELDS, "protect"}
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))
-    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == {*newer, *hardware.FIELDS}
+    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == {*newer, *newest}
     assert sent["spec"]["description"] == spec.description
     request = replace(request, spec=replace(spec, autostart_order=1))
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))
-    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == {"placement", *hardware.FIELDS}
+    assert set(VmSpec.__struct_fields__) - set(sent["spec"]) == {"placement", *newest}
     spec = replace(spec, placement=PlacementSpec(apart=("web",)))
     sent = msgspec.json.decode(older_form(msgspec.json.encode(replace(request, spec=spec))))
     assert newer < set(sent["spec"])

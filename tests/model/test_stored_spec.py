@@ -7,7 +7,7 @@ import msgspec
 from blixard.model import command as c
 from blixard.model.vm import Autostart, VmSpec
 
-NEWER = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
+NEWER = {"autostart", "autostart_order", "autostart_delay_seconds", "placement", "protect"}
 
 
 def written(spec: VmSpec) -> set[str]:

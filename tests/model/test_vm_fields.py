@@ -11,6 +11,7 @@ import yaml
 from blixard.model import validate
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
+from blixard.model.standby import Protect
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, Change, Field, FieldType
 
@@ -26,6 +27,7 @@ TYPES = {
     bool: FieldType.BOOLEAN,
     tuple[DiskSpec, ...]: FieldType.DISK_LIST,
     PlacementSpec: FieldType.PLACEMENT,
+    Protect: FieldType.PROTECT,
 }
 
 
@@ -46,6 +48,8 @@ def example(row: Field) -> object:
     value = yaml.safe_load(row.example)
     if row.type is FieldType.PLACEMENT:
         return msgspec.convert(value, PlacementSpec)
+    if row.type is FieldType.PROTECT:
+        return msgspec.convert(value, Protect)
     if row.type is FieldType.DISK_LIST:
         return tuple(DiskSpec(**disk) for disk in value)
     return tuple(NicSpec(**nic) for nic in value) if row.type is FieldType.NIC_LIST else value

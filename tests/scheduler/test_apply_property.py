@@ -15,6 +15,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementSpec
 from blixard.model.record import ImageRecord, NodeRecord, VmReport
+from blixard.model.standby import Protect
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, VmState
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import VolumeRecord
@@ -83,6 +84,7 @@ specs = st.builds(
     disks=st.lists(disks, max_size=2).map(tuple),
     cdrom=st.sampled_from(["", "tiny", "tiny:1", "sha256:" + SHA["2"], "none"]),
     placement=st.sampled_from([PlacementSpec(), PlacementSpec(apart=("web", "db"))]),
+    protect=st.builds(Protect, copies=st.integers(0, 2), every_seconds=st.sampled_from([0, 60, 5])),
 )
 masks = st.just(()) | st.lists(
     st.sampled_from([row.name for row in FIELDS if row.name != "name"]), unique=True
@@ -181,8 +183,9 @@ def test_applied_twice_it_changes_once_and_a_dry_run_shows_it(
         usual = {row.name: row.default for row in FIELDS if row.name in hardware.FIELDS}
         told = usual | yaml.safe_load(vm_text(wet.after))  # usual hardware is not shown
         for row in FIELDS:
-            if row.name not in {"user_data", "nics", "disks", "placement"}:
+            if row.name not in {"user_data", "nics", "disks", "placement", "protect"}:
                 assert told[row.name] == getattr(record.spec, row.name)
+        assert Protect(**told.get("protect", {})) == record.spec.protect
         apart = record.spec.placement.apart
         assert told["placement"] == ({"apart": ["db", "web"]} if apart else {})
         assert told["disks"] == [asdict(disk) for disk in record.spec.disks]

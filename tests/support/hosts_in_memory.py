@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -22,6 +24,7 @@ from blixard.consensus.raft.membership import Membership, Standing
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.operation import (
     MigrationWay,
@@ -34,6 +37,7 @@ from blixard.model.operation import (
 from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
+from blixard.reconcile.holder_loop import HolderLoop
 from blixard.reconcile.image_copies import ImageCopies
 from blixard.reconcile.loop import ReconcileLoop
 from blixard.reconcile.migration_loop import MigrationLoop
@@ -41,6 +45,8 @@ from blixard.reconcile.migration_ports import MigrationPorts
 from blixard.reconcile.old_disk_loop import OldDiskLoop
 from blixard.reconcile.plan_loop import PlanLoop, PlanPorts
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.protect_loop import ProtectLoop
+from blixard.reconcile.standby_ports import Admit, StandbyPorts
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.scheduler.moves import Move, plan_move
 from blixard.standby.store import StandbyStore
@@ -123,6 +129,28 @@ class Tunnels:
         """Nothing is open."""
 
 
+class Ways:
+    """Connections for standby copies, within this process. `tamper` may put another end between."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self.admit: Admit | None = None
+        self.tamper: Callable[[str, socket.socket], socket.socket] = lambda holder, end: end
+
+    def serve(self, admit: Admit) -> None:
+        self.admit = admit
+
+    @asynccontextmanager
+    async def connect(self, holder: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
+        if (admit := self._host.hosts[holder].ways.admit) is None:
+            raise BlixardError(Code.UNAVAILABLE, f"{holder} does not answer")
+        serve = await admit(self._host.name, uuid, epoch)
+        ours, theirs = socket.socketpair()
+        with ours:
+            serve(self.tamper(holder, theirs))
+            yield ours
+
+
 class Leadership:
     """Who leads, as one host sees it; nobody else is asked for the log's members here."""
 
@@ -158,6 +186,8 @@ class Host:
         self.patience = 60
         self.cluster_at_once = 0
         self.tunnels = Tunnels()
+        self.ways = Ways(self)
+        self.sent: list[tuple[int, bool]] = []
         self.number = len(hosts) + 1
         self.layout = Layout(self.root)
         self.backend: FakeBackend
@@ -183,6 +213,7 @@ class Host:
             permits=self.permits,
             standbys=StandbyStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
         )
+        self.standbys = ports.standbys
         moving = MigrationPorts(
             vms=ports,
             guests=self.backend,
@@ -206,12 +237,25 @@ class Host:
         self.plans = PlanLoop(plans, on_failure=self.defects.append)
         self.old_disks = OldDiskLoop(ports, self.layout, on_failure=self.defects.append)
         self.old_disks.start()
+        standbys = StandbyPorts(
+            vms=ports,
+            ways=self.ways,
+            now_ms=lambda: time.time_ns() // 1_000_000,
+            sent=lambda count, whole: self.sent.append((count, whole)),
+        )
+        self.protect = ProtectLoop(standbys, on_failure=self.defects.append)
+        self.holder = HolderLoop(standbys, on_failure=self.defects.append)
+        self.protect.start()
+        self.holder.start()
         self.vms.start()
         self.moves.start()
         self.plans.start()
 
     async def stop(self) -> None:
         await self.old_disks.close()
+        await self.protect.close()
+        self.ways.admit = None
+        await self.holder.close()
         await self.plans.close()
         await self.moves.close()
         await self.vms.close()
@@ -293,7 +337,7 @@ class Hosts:
             image="tiny:1",
             image_sha256=SHA,
             image_format=ImageFormat.RAW,
-            disk_bytes=512,
+            disk_bytes=spec.get("disk_mib", 0) << 20 or 512,
             power=Power.RUNNING if on else Power.STOPPED,
             power_generation=int(on),
         )

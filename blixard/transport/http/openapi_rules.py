@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from blixard.model.forward import FORWARD
 from blixard.model.rule import Rule
-from blixard.model.validate import DISK, NIC, PLACEMENT, SPEC
+from blixard.model.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
 from blixard.services.checks_governing import AMOUNTS
 from blixard.services.checks_images import IMAGE_RULES, PLACING
@@ -38,6 +38,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "Forward": FORWARD,
     "DiskSpec": DISK,
     "PlacementSpec": PLACEMENT,
+    "Protect": PROTECT,
     "Placing": PLACING,
     "ImageRules": IMAGE_RULES,
     "PlacementRules": LIMITS,

@@ -122,7 +122,7 @@ def test_rules_name_fields_that_exist() -> None:
         name = cls if cls in SCHEMAS and f"{cls}Input" not in SCHEMAS else f"{cls}Input"
         assert field in SCHEMAS[name]["properties"], (cls, field)
     within = {"VmSpec", "NicSpec", "DiskSpec", "Placing", "ImageRules", "Amounts"}
-    within |= {"PlacementRules", "PlacementSpec", "Forward"}
+    within |= {"PlacementRules", "PlacementSpec", "Forward", "Protect"}
     assert {cls for cls, _ in RULES} - within <= set(classes)
 
 

@@ -14,6 +14,7 @@ from blixard.model.forward import Forward
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.placement import PlacementRules, PlacementSpec
+from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.schema.methods import METHODS
 from blixard.security.enrolment import mint
@@ -110,6 +111,8 @@ def request(name: str, field: str, value: Any) -> tuple[str, dict[str, Any]]:
         return request("NicSpec", "forwards", [{"host_port": 2222, "guest_port": 22, field: value}])
     if name == "PlacementSpec":
         return request("VmSpec", "placement", {field: value})
+    if name == "Protect":
+        return request("VmSpec", "protect", {field: value})
     cls, path = WITHIN.get(name, (name, ""))
     right = RIGHT[cls]
     if path:
@@ -189,7 +192,7 @@ def test_whose_a_thing_is_to_be_has_a_rule_everywhere() -> None:
 def texts() -> list[tuple[str, str, bool]]:
     """(class, field, whether it is a list) of every text that has a rule."""
     values = (
-        *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec),
+        *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, Protect),
         *(Placing, ImageRules, PlacementRules, Amounts),
     )
     hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUESTS, *values)}

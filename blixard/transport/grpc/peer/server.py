@@ -32,6 +32,7 @@ from blixard.transport.lines import (
     PURPOSES,
     READ_INDEX,
     SNAPSHOT,
+    STANDBY,
     Answers,
     Write,
 )
@@ -91,6 +92,10 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
     def serve(self, api: Any) -> None:
         """Carry out calls of the API from now on; `api` is a grpc.GenericRpcHandler."""
         self._api = api
+
+    def serve_standbys(self, answers: Answers) -> None:
+        """Answer members who want to send standby copies from now on."""
+        self._answers[STANDBY] = answers
 
     def serve_images(self, answers: Answers) -> None:
         """Answer members who want images from now on."""
@@ -154,7 +159,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         """As lines.Answer, over any transport: the next line waits until this one is gone."""
         if purpose not in self._answers:
             raise BlixardError(Code.UNAVAILABLE, "this node does not serve yet", retry_after=1.0)
-        turn = nullcontext() if purpose == IMAGE else self._newest.turn((member, purpose))
+        turn = (
+            nullcontext() if purpose in (IMAGE, STANDBY) else self._newest.turn((member, purpose))
+        )
         async with turn:
             if purpose in (MESSAGES, FOLLOW):
                 self._heard(member, address)

@@ -11,7 +11,7 @@ import grpc
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.grpc.errors import said_now
 from blixard.transport.grpc.peer.channels import Channels, Connection, Lane
-from blixard.transport.lines import IMAGE, SNAPSHOT
+from blixard.transport.lines import IMAGE, SNAPSHOT, STANDBY
 from blixard.transport.unreachable import Unreachable
 
 SERVICE = "/blixard.peer.v1.Raft/"
@@ -36,7 +36,7 @@ class GrpcLines:
 
 
 def _lane(purpose: str) -> Lane:
-    return {SNAPSHOT: Lane.BULK, IMAGE: Lane.IMAGES}.get(purpose, Lane.RAFT)
+    return {SNAPSHOT: Lane.BULK, IMAGE: Lane.IMAGES, STANDBY: Lane.BULK}.get(purpose, Lane.RAFT)
 
 
 class Stream:

@@ -118,6 +118,10 @@ class PeerWire:
             )
         )
 
+    def serve_standbys(self, answers: Answers) -> None:
+        """Answer members who want to send standby copies from now on."""
+        self._server.serve_standbys(answers)
+
     def serve_images(self, answers: Answers) -> None:
         """Answer members who want images from now on, over any transport."""
         self._server.serve_images(answers)

@@ -128,6 +128,13 @@ VM = {
                 "node_labels": {"type": "dict", "default": {}},
             },
         },
+        protect={
+            "type": "dict",
+            "options": {
+                "copies": {"type": "int", "default": 1},
+                "every": {"type": "str", "default": "1m"},
+            },
+        },
         force={"type": "bool", "default": False},
         stop_timeout={"type": "int"},
         wait={"type": "bool", "default": True},

@@ -14,6 +14,7 @@ _OPTIONS = {
     "deadline_seconds": "deadline",
     "disk_mib": "disk",
     "console_text": "wait_for_console",
+    "every_seconds": "every",
     "live_migration": "live",
     "max_memory_mib": "max_memory",
     "memory_mib": "memory",

@@ -26,6 +26,7 @@ def outline(request: dict, fields: Iterable[str]) -> dict:
             "vcpus": 0,
             "memory_mib": 0,
             "machine": "",
+            "protection": None,
         },
         "node": home,
         "power": "running" if request["state"] in ("started", "restarted") else "stopped",

@@ -15,6 +15,7 @@ from ansible_collections.blixard.core.plugins.module_utils._planned import outli
 from ansible_collections.blixard.core.plugins.module_utils._text import (
     brief_line,
     mib,
+    seconds,
     text_map,
 )
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
@@ -48,6 +49,7 @@ SPEC_FIELDS = {
     "secure_boot": "secure_boot",
     "hyperv": "hyperv",
     "drivers": "drivers",
+    "protect": "protect",
 }
 """Option of the module -> field of VmSpec."""
 
@@ -247,6 +249,8 @@ def _value(option, value):
     if option == "placement":
         labels = text_map("placement.node_labels", value["node_labels"])
         return dict(value, node_labels=labels)
+    if option == "protect":
+        return {"copies": value["copies"], "every_seconds": seconds("protect.every", value["every"])}
     if option == "nics":
         return [_nic(nic) for nic in value]
     if option == "disks":
@@ -405,7 +409,7 @@ _DONE = {
 }
 
 
-def _message(params, reply, result, check_mode, seconds):
+def _message(params, reply, result, check_mode, took):
     name = params["name"]
     if not reply["changed"]:
         if result["console_line"]:
@@ -421,7 +425,7 @@ def _message(params, reply, result, check_mode, seconds):
     place = " on {0}".format(result["node"]) if result["node"] else ""
     if not params["wait"]:
         return "{0} is being {1}{2}".format(name, done, place)
-    text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, seconds)
+    text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, took)
     if result["console_line"]:
         text += ", console says {0}".format(result["console_line"])
     if result["reboot_required"]:

@@ -324,6 +324,23 @@ options:
         description: Labels that the node has to have.
         type: dict
         default: {}
+  protect:
+    description:
+      - Other nodes keep copies of the VM's disks, from which it can be recovered when its own node is lost.
+        They are in other zones where there are any.
+      - It can change while the VM runs. The task does not wait for the first copy; C(status.protection) of RV(vm) says how
+        far that is.
+    type: dict
+    version_added: "0.10.0"
+    suboptions:
+      copies:
+        description: How many nodes keep one, V(3) at most. V(0) removes them.
+        type: int
+        default: 1
+      every:
+        description: How often they get what has changed, such as V(30s) or V(5m). So much of the guest's work can be lost.
+        type: str
+        default: 1m
   force:
     description:
       - Power off without asking the guest, for O(state=stopped), O(state=restarted) and
@@ -535,6 +552,11 @@ EXAMPLES = r"""
     memory: 512MiB
     state: started
 
+- name: Keep a copy of it on another node, never much older than a minute
+  blixard.core.blixard_vm:
+    name: web3
+    protect: {copies: 1, every: 1m}
+
 - name: Rename it
   blixard.core.blixard_vm:
     name: web3
@@ -583,6 +605,7 @@ vm:
       autostart: previous
       autostart_order: 0
       autostart_delay_seconds: 0
+      protect: {copies: 1, every_seconds: 60}
     status:
       state: running
       message: ""
@@ -592,6 +615,13 @@ vm:
       agent_connected: true
       vcpus: 1
       memory_mib: 128
+      protection:
+        copies:
+          - {node: demo2, taken_at_ms: 1790000060000, age_seconds: 12, size_bytes: 20971520, late: false, message: ""}
+        taken_at_ms: 1790000060000
+        age_seconds: 12
+        late: false
+        message: ""
     node: demo1
     power: running
     image: "tiny-debian:1"

@@ -208,6 +208,19 @@ options:
             description: See O(blixard.core.blixard_vm#module:placement.node_labels).
             type: dict
             default: {}
+      protect:
+        description: See O(blixard.core.blixard_vm#module:protect).
+        type: dict
+        version_added: "0.10.0"
+        suboptions:
+          copies:
+            description: See O(blixard.core.blixard_vm#module:protect.copies).
+            type: int
+            default: 1
+          every:
+            description: See O(blixard.core.blixard_vm#module:protect.every).
+            type: str
+            default: 1m
       force:
         description: See O(blixard.core.blixard_vm#module:force).
         type: bool

@@ -1,0 +1,77 @@
+"""A VM's copies on other nodes: the options for them, and how they are shown."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+import typer
+
+from blixard.cli.values import seconds
+from blixard.model.durations import roughly
+from blixard.model.sizes import format_bytes
+from blixard.model.standby import COPIES_MAX, Protect, Standby
+from blixard.model.vm import Vm
+
+Copies = Annotated[
+    int | None,
+    typer.Option(
+        "--copies",
+        metavar="N",
+        help=f"How many other nodes keep a copy of its disks, from which it can be recovered: 0 to "
+        f"{COPIES_MAX}. 0 removes them. A new VM's default: 0.",
+    ),
+]
+CopyEvery = Annotated[
+    int | None,
+    typer.Option(
+        "--copy-every",
+        parser=seconds,
+        metavar="TIME",
+        help="How often the copies get what has changed; a VM without any gets one. "
+        "A new VM's default: 1m.",
+    ),
+]
+
+
+def protect(copies: int | None, every: int | None, had: Protect | None = None) -> Protect | None:
+    """What the options say, and what the VM `had` for the rest; None where they say nothing."""
+    if copies is None and every is None:
+        return None
+    had = had or Protect()
+    return Protect(
+        copies=(had.copies or 1) if copies is None else copies,
+        every_seconds=had.every_seconds if every is None else every,
+    )
+
+
+def brief(vm: Vm) -> str:
+    """For a table: how old the newest whole copy is, and where the whole ones are."""
+    if (seen := vm.status.protection) is None:
+        return ""
+    if not seen.taken_at_ms:
+        return "none yet"
+    nodes = ",".join(one.node for one in seen.copies if one.taken_at_ms)
+    return f"{_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
+
+
+def details(vm: Vm) -> Iterator[tuple[str, str]]:
+    """What is asked for, each copy, and what is in the way."""
+    wanted, seen = vm.spec.protect, vm.status.protection
+    if wanted.copies:
+        count = "1 copy" if wanted.copies == 1 else f"{wanted.copies} copies"
+        yield "protect", f"{count}, every {_age(wanted.every_seconds)}"
+    if seen is not None:
+        yield "copies", "; ".join(map(_copy, seen.copies))
+        yield "copies note", seen.message
+
+
+def _copy(one: Standby) -> str:
+    if not one.taken_at_ms:
+        return f"{one.node}: not whole yet"
+    age = f"{_age(one.age_seconds)} old" if one.age_seconds else "up to date"
+    return f"{one.node}: {age}{' (late)' if one.late else ''}, {format_bytes(one.size_bytes)}"
+
+
+def _age(count: int) -> str:
+    return roughly(count) if count >= 2 else f"{count} s"

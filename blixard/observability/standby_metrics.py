@@ -1,0 +1,51 @@
+"""The metrics of standby copies. Which VM is late, `blixard vm list` says: names are no labels."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+
+class StandbyMetrics:
+    """A part of `Metrics`."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._vms = Gauge(
+            "blixard_cluster_protected_vms",
+            "VMs that are to have copies on other nodes, by whether these are in_time or late.",
+            ("copies",),
+            registry=registry,
+        )
+        self._age = Gauge(
+            "blixard_cluster_standby_age_seconds",
+            "Age of the newest whole copy of the VM where that is the oldest.",
+            registry=registry,
+        )
+        self.held_bytes = Gauge(
+            "blixard_standby_held_bytes",
+            "Bytes that whole copies of other nodes' VMs take on this node's disk.",
+            registry=registry,
+        )
+        self._sent_bytes = Counter(
+            "blixard_standby_sent_bytes_total",
+            "Bytes sent to copies of this node's VMs; blixard_migration_bytes_total has them too.",
+            registry=registry,
+        )
+        self._renewals = Counter(
+            "blixard_standby_renewals_total",
+            "Attempts to renew a copy of one of this node's VMs, by result: whole or unfinished.",
+            ("result",),
+            registry=registry,
+        )
+
+    def set_vms(self, late: Collection[bool], ages: Collection[int]) -> None:
+        """Whether the copies of each protected VM are late, and the age of its newest one."""
+        self._vms.labels("late").set(sum(late))
+        self._vms.labels("in_time").set(len(late) - sum(late))
+        self._age.set(max(ages, default=0))
+
+    def sent(self, count: int, whole: bool) -> None:
+        """An attempt has sent so many bytes."""
+        self._sent_bytes.inc(count)
+        self._renewals.labels("whole" if whole else "unfinished").inc()

@@ -1,0 +1,149 @@
+"""A node as the holder of standby copies: takes what may come, and removes what is to go."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError, Code
+from blixard.model.standby import LoseStandby
+from blixard.reconcile.standby_ports import Serve, StandbyPorts
+from blixard.standby.index import Damaged
+from blixard.standby.receiving import receive
+from blixard.standby.wire import Wire
+
+_log = structlog.get_logger(__name__)
+
+LOOK_SECONDS = 600.0
+"""How often to see whether the copies are still there: nobody asks for that of a VM that is off."""
+RETRY_SECONDS = 5.0
+CATCH_UP_SECONDS = 5.0
+
+
+class HolderLoop:
+    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+
+    def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+        self._ports = ports.vms
+        self._ways = ports.ways
+        self._on_failure = on_failure
+        self._bell = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._arrivals: dict[asyncio.Task[None], Wire] = {}
+        self._closed = False
+
+    def start(self) -> None:
+        """Begin; the backend must be open."""
+        self._ways.serve(self._admit)
+        for work in (self._follow_state(), self._run()):
+            self._tasks.append(spawn(work, name="holder", on_failure=self._on_failure))
+
+    async def close(self) -> None:
+        """Stop; what has come of a checkpoint is kept where that takes no more than a moment."""
+        self._closed = True
+        for wire in self._arrivals.values():
+            wire.cut()
+        if self._arrivals:
+            await asyncio.wait(self._arrivals, timeout=RETRY_SECONDS)
+        tasks = [*self._tasks, *self._arrivals]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _admit(self, peer: str, uuid: str, epoch: int) -> Serve:
+        await self._catch_up()
+        self._check_permit(peer, uuid, epoch)
+        return partial(self._serve, peer, uuid, epoch)
+
+    async def _catch_up(self) -> None:
+        try:
+            async with asyncio.timeout(CATCH_UP_SECONDS):
+                await self._ports.read_index()
+        except TimeoutError as error:
+            why = f"{self._ports.node} reaches no majority, and cannot tell who has the permit"
+            raise BlixardError(Code.UNAVAILABLE, why) from error
+
+    def _check_permit(self, peer: str, uuid: str, epoch: int) -> None:
+        vm = self._ports.state().vms.get(uuid)
+        if vm is None or (vm.node, vm.permit_epoch) != (peer, epoch):
+            raise BlixardError(Code.PERMISSION_DENIED, f"{peer} does not have the VM's permit")
+        if not self._holds(uuid):
+            why = f"{self._ports.node} is not to keep a copy of VM {vm.name}"
+            raise BlixardError(Code.FAILED_PRECONDITION, why)
+
+    def _holds(self, uuid: str) -> bool:
+        return uuid in self._ports.state().holdings.get(self._ports.node, ())
+
+    def _serve(self, peer: str, uuid: str, epoch: int, connection: socket.socket) -> None:
+        if self._closed:
+            connection.close()
+            return
+
+        async def check_permit() -> None:
+            with suppress(BlixardError):  # without a majority no permit moves either
+                await self._catch_up()
+            self._check_permit(peer, uuid, epoch)
+
+        def ended(task: asyncio.Task[None]) -> None:
+            connection.close()
+            del self._arrivals[task]
+            if not self._holds(uuid):
+                self._bell.set()
+
+        wire = Wire(connection, peer)
+        work = receive(wire, self._ports.standbys, uuid, epoch, check_permit=check_permit)
+        task = spawn(work, name=f"copy of {uuid}", on_failure=self._on_failure)
+        self._arrivals[task] = wire
+        task.add_done_callback(ended)
+
+    async def _follow_state(self) -> None:
+        seen: object = None
+        async for _ in self._ports.watch():
+            if (now := self._ports.state().holdings.get(self._ports.node)) is not seen:
+                seen = now
+                self._bell.set()
+
+    async def _run(self) -> None:
+        while True:
+            self._bell.clear()  # before the look, so that no ring is lost
+            try:
+                await self._remove_others()
+                await self._tell_lost()
+                seconds = LOOK_SECONDS
+            except BlixardError as error:
+                _log.warning("cannot look after the standby copies here", error=str(error))
+                seconds = RETRY_SECONDS
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._bell.wait()
+
+    async def _remove_others(self) -> None:
+        store = self._ports.standbys
+        others = [uuid for uuid in await store.uuids() if not self._holds(uuid)]
+        if others:
+            await self._catch_up()  # a state that is still being replayed removes nothing
+        for uuid in others:
+            if not self._holds(uuid):
+                _log.info("removes a standby copy", uuid=uuid)
+                await store.remove(uuid, unless=partial(self._holds, uuid))
+
+    async def _tell_lost(self) -> None:
+        node, state = self._ports.node, self._ports.state()
+        for uuid in state.holdings.get(node, ()):
+            vm = state.vms[uuid]
+            if (one := vm.standby_on(node)) is None or not one.is_whole or vm.node == node:
+                continue
+            try:
+                why = "" if await self._ports.standbys.whole(uuid) else "the copy there is gone"
+            except Damaged as error:
+                why = error.message
+            if why:
+                _log.error("a standby copy is lost", vm=vm.name, why=why)
+                lost = LoseStandby(uuid=uuid, node=node, checkpoint=one.checkpoint, error=why)
+                await self._ports.propose(lost)

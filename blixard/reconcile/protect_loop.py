@@ -1,0 +1,99 @@
+"""The driver of the standby copies of one node's VMs: a protector for each VM that has any."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.record import VmRecord
+from blixard.model.standby import StandbyRecord
+from blixard.reconcile.protector import Protector
+from blixard.reconcile.standby_ports import StandbyPorts
+
+_log = structlog.get_logger(__name__)
+
+LAST_CHANGES_SECONDS = 20.0
+"""How long a guest's stop, and the daemon's, waits for the last changes to be sent."""
+LOOK_SECONDS = 60.0
+"""How often holders are judged whatever happens: nobody announces that a silence is long."""
+AT_ONCE = 4
+"""So many copies are renewed on one holder at a time, and as many are made there beside them."""
+
+
+class ProtectLoop:
+    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+
+    def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+        self._ports = ports
+        self._on_failure = on_failure
+        self._protectors: dict[str, Protector] = {}
+        self._places: dict[tuple[str, bool], asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(AT_ONCE)
+        )
+        self._tasks: list[asyncio.Task[None]] = []
+        ports.vms.before_off.append(self.send_last_changes)
+
+    def start(self) -> None:
+        """Begin; the backend must be open."""
+        for work in (self._follow_state(), self._look_regularly()):
+            self._tasks.append(spawn(work, name="protect", on_failure=self._on_failure))
+
+    async def send_last_changes(self, uuid: str) -> None:
+        """Renew the copies of a VM now, if it has any; not for longer than the limit."""
+        if (protector := self._protectors.get(uuid)) is not None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LAST_CHANGES_SECONDS):
+                    await protector.send_last_changes()
+                    return
+            _log.warning("the last changes have not reached every copy in time", uuid=uuid)
+
+    async def close(self) -> None:
+        """Send the last changes, for the host may be going down, and stop."""
+        try:
+            await asyncio.gather(*map(self.send_last_changes, list(self._protectors)))
+        finally:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+            await asyncio.gather(*(one.close() for one in self._protectors.values()))
+            self._protectors.clear()
+
+    def _place(self, one: StandbyRecord) -> asyncio.Semaphore:
+        return self._places[one.node, one.is_whole]
+
+    async def _follow_state(self) -> None:
+        ports = self._ports.vms
+        ours: dict[str, VmRecord] = {}
+        around: tuple[object, ...] = ()
+        async for _ in ports.watch():
+            state = ports.state()
+            now = {
+                vm.uuid: vm
+                for vm in state.vms_on(ports.node)
+                if vm.spec.protect.copies or vm.standbys
+            }
+            # Persistent maps: the very same one has not changed.
+            before, around = around, (state.nodes, state.images)
+            other = not before or any(a is not b for a, b in zip(before, around, strict=True))
+            for uuid, vm in now.items():
+                if uuid not in self._protectors:
+                    self._protectors[uuid] = Protector(
+                        uuid, self._ports, self._place, on_failure=self._on_failure
+                    )
+                elif other or ours.get(uuid) is not vm:
+                    self._protectors[uuid].ring()
+            for uuid in ours.keys() - now.keys():
+                await self._protectors[uuid].close()
+                del self._protectors[uuid]
+            ours = now
+
+    async def _look_regularly(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            for protector in self._protectors.values():
+                protector.ring()

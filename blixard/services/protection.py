@@ -1,0 +1,74 @@
+"""A VM's standby copies as callers see them."""
+
+from __future__ import annotations
+
+from blixard.model.record import VmRecord
+from blixard.model.standby import Protection, Standby, StandbyRecord
+from blixard.reconcile.standby_plan import is_current, lacks_image
+from blixard.scheduler.standbys import remark
+from blixard.state.cluster import ClusterState
+from blixard.state.silence import why_unknown
+
+SLACK_SECONDS = 30
+"""A copy is late that is older than two intervals and this."""
+
+
+def protection(vm: VmRecord, state: ClusterState, now_ms: int) -> Protection | None:
+    """None for a VM that has no copies, and is to have none."""
+    wanted = vm.spec.protect.copies
+    if not wanted and not vm.standbys:
+        return None
+    copies = tuple(_copy(vm, one, state, now_ms) for one in vm.kept_standbys)
+    reasons = (f"{one.node}: {one.message}" for one in copies if one.message)
+    return Protection(
+        copies=copies,
+        taken_at_ms=max((one.taken_at_ms for one in copies), default=0),
+        age_seconds=age_seconds(vm, now_ms),
+        late=is_late(vm, now_ms),
+        message="; ".join(filter(None, (*reasons, remark(state, vm) if wanted else ""))),
+    )
+
+
+def age_seconds(vm: VmRecord, now_ms: int) -> int:
+    """That of its newest whole copy; 0 where it has none."""
+    return min((_age(vm, one, now_ms) for one in vm.kept_standbys if one.is_whole), default=0)
+
+
+def is_late(vm: VmRecord, now_ms: int) -> bool:
+    """Whether fewer copies are in time than it is to have."""
+    return sum(not _late(vm, one, now_ms) for one in vm.kept_standbys) < vm.spec.protect.copies
+
+
+def _age(vm: VmRecord, one: StandbyRecord, now_ms: int) -> int:
+    if is_current(vm, one) or not one.is_whole:
+        return 0
+    return max(now_ms - one.taken_at_ms, 0) // 1000
+
+
+def _late(vm: VmRecord, one: StandbyRecord, now_ms: int) -> bool:
+    limit = 2 * vm.spec.protect.every_seconds + SLACK_SECONDS
+    return not one.is_whole or _age(vm, one, now_ms) > limit
+
+
+def _copy(vm: VmRecord, one: StandbyRecord, state: ClusterState, now_ms: int) -> Standby:
+    late = _late(vm, one, now_ms)
+    return Standby(
+        node=one.node,
+        taken_at_ms=one.taken_at_ms,
+        age_seconds=_age(vm, one, now_ms),
+        size_bytes=one.size_bytes if one.is_whole else 0,
+        late=late,
+        message=why_unknown(state, one.node) or (_why_late(vm, one, state) if late else one.error),
+    )
+
+
+def _why_late(vm: VmRecord, one: StandbyRecord, state: ClusterState) -> str:
+    if why := why_unknown(state, vm.node):
+        return why
+    if vm.moving:
+        return "nothing is sent while the VM moves"
+    if lacks_image(state, vm, one.node):
+        return f"it is still to fetch image {vm.image}"
+    return one.error or (
+        "the changes are still on their way" if one.is_whole else "the first copy is on its way"
+    )

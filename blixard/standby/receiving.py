@@ -1,0 +1,135 @@
+"""The holder's side of one checkpoint on its way."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+
+import structlog
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model.errors import BlixardError, Code
+from blixard.standby import boot
+from blixard.standby.copy import Arrival, Copy
+from blixard.standby.disks import file_errors
+from blixard.standby.index import ROOT, Damaged, Index
+from blixard.standby.pieces import Piece
+from blixard.standby.store import StandbyStore
+from blixard.standby.wire import Broken, End, Failed, Has, Plan, Stored, Wire
+
+PLAN_SECONDS = 600.0
+"""How long a sender may wait for its turn at the VM's disks."""
+SILENT_SECONDS = 120.0
+_FAREWELL_SECONDS = 10.0
+_log = structlog.get_logger(__name__)
+
+
+async def receive(
+    wire: Wire,
+    store: StandbyStore,
+    uuid: str,
+    epoch: int,
+    *,
+    check_permit: Callable[[], Awaitable[None]],
+) -> None:
+    """Take a checkpoint of a VM from who has the permit of `epoch`; it hears what goes wrong.
+
+    :param check_permit: raises where that is not the current one any more.
+    """
+    try:
+        async with store.opened(uuid, interrupt=wire.cut) as copy:
+            await _load(copy, epoch)
+            try:
+                await _take(wire, copy, epoch, check_permit)
+            except Damaged:
+                await copy.save(Index())  # the next checkpoint comes as a whole
+                raise
+            await _merge(copy)
+    except Broken as error:
+        _log.info("a checkpoint has not come whole", uuid=uuid, why=error.message)
+    except BlixardError as error:
+        _log.warning("cannot keep a checkpoint", uuid=uuid, error=error.message)
+        await _refuse(wire, error)
+
+
+async def _load(copy: Copy, epoch: int) -> None:
+    """Begin anew where what is here is of no use."""
+    try:
+        await in_thread(copy.load)
+    except Damaged as error:
+        _log.error("a standby copy begins anew", error=error.message)
+        await copy.save(Index())
+    index = copy.index
+    if index.sealed is not None and epoch > index.sealed:
+        await copy.save(Index())
+    elif index.sealed is not None or (index.newest is not None and index.newest.epoch > epoch):
+        raise BlixardError(Code.PERMISSION_DENIED, "the VM has a newer permit by now")
+
+
+async def _take(
+    wire: Wire, copy: Copy, epoch: int, check_permit: Callable[[], Awaitable[None]]
+) -> None:
+    index = copy.index
+    size = 0 if index.whole is None else await in_thread(copy.size_bytes)
+    owed = {} if index.arriving is None else index.arriving.owed
+    await wire.send(Has(index.whole, size, index.newest, owed), patience=SILENT_SECONDS)
+    plan, state = await wire.expect(Plan, patience=PLAN_SECONDS)
+    told = plan.point
+    has_state = index.newest is not None and index.newest.boot == told.boot
+    if told.epoch != epoch or ROOT not in told.disks or told.disks.keys() != plan.extents.keys():
+        raise wire.nonsense()
+    if not has_state and await in_thread(partial(boot.digest, bytes(state))) != told.boot:
+        raise _changed(wire)
+    broken = None
+    async with copy.arrival(copy.point_for(told, plan.new), plan.extents, bytes(state)) as arrival:
+        try:
+            await _pieces(wire, arrival)
+        except Broken as error:
+            broken = error  # what has come is kept
+        await check_permit()
+    if broken is not None:
+        raise broken
+    if copy.index.arriving is not None:
+        raise wire.nonsense()
+    await wire.send(Stored(await in_thread(copy.size_bytes)), patience=SILENT_SECONDS)
+
+
+async def _pieces(wire: Wire, arrival: Arrival) -> None:
+    while True:
+        message, data = await wire.receive(patience=SILENT_SECONDS)
+        if isinstance(message, End):
+            return
+        if not isinstance(message, Piece):
+            raise wire.nonsense()
+        if not await in_thread(partial(message.matches, data)):
+            raise _changed(wire)
+        await arrival.put(message, data)
+
+
+async def _merge(copy: Copy) -> None:
+    """The sender does not wait for this. Where it fails, it is tried after the next checkpoint."""
+    try:
+        with file_errors("merging the copy"):
+            try:
+                if copy.merge_is_due:
+                    await copy.merge()
+            except Damaged:
+                await copy.save(Index())
+                raise
+    except BlixardError as error:
+        _log.error("cannot merge a standby copy", uuid=copy.directory.name, error=error.message)
+
+
+async def _refuse(wire: Wire, error: BlixardError) -> None:
+    """Say why, and listen until the sender has heard it: an end would overtake the word."""
+    with suppress(BlixardError, TimeoutError):
+        async with asyncio.timeout(_FAREWELL_SECONDS):
+            await wire.send(Failed(error.code, error.message), patience=_FAREWELL_SECONDS)
+            while True:
+                await wire.receive(patience=None)
+
+
+def _changed(wire: Wire) -> BlixardError:
+    return BlixardError(Code.UNAVAILABLE, f"data from {wire.peer} has changed on its way")

@@ -1,0 +1,179 @@
+"""One checkpoint of a VM on its way to one holder."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.standby import boot, pieces
+from blixard.standby.index import ROOT, Kept, Point
+from blixard.standby.pieces import PIECE_BYTES, Piece
+from blixard.standby.wire import End, Has, Plan, Stored, Wire
+from blixard.vm import extents
+from blixard.vm.checkpoints import Checkpoints, DiskReader, Extent, Reading, Signal
+
+T = TypeVar("T")
+
+CHAIN_PREFIX = "standby-"
+STALL_SECONDS = 10.0
+"""How long a holder may take nothing. Meanwhile nobody else can read the VM's disks."""
+ANSWER_SECONDS = 60.0
+"""How long it may take to say what it has: it may still be merging."""
+SYNC_SECONDS = 600.0
+"""How long it may take to make all durable. That holds up nobody."""
+_EXTENTS_MAX = 256
+"""Of one piece; zeros take no room in it."""
+
+
+def chain_for(holder: str) -> str:
+    """Each holder has a chain of its own, so that none waits for another."""
+    return CHAIN_PREFIX + hashlib.sha256(holder.encode()).hexdigest()[:16]
+
+
+async def send(
+    wire: Wire,
+    backend: Checkpoints,
+    vm: VmRecord,
+    *,
+    now_ms: Callable[[], int],
+    heard: Callable[[Point | None, int], None],
+) -> None:
+    """Take a checkpoint, and make the holder whole at it.
+
+    :param heard: told which whole copy the holder has, and its size: before, and after.
+    :raises BlixardError: CONFLICT where the reading had to give way. The holder keeps what it has
+        got, and says next time what is owed.
+    """
+    has, _ = await wire.expect(Has, patience=ANSWER_SECONDS)
+    heard(has.whole, has.size_bytes)
+    since = "" if has.newest is None else has.newest.checkpoint
+    answer = _beside(wire.expect(Stored, patience=None))
+    try:
+        while True:
+            began_ms = now_ms()  # all that a guest has acknowledged by now is in it
+            async with backend.checkpoint(vm.uuid, chain=chain_for(wire.peer), since=since) as read:
+                disks = {ROOT: read.root, **{Path(at).stem: of for at, of in read.volumes.items()}}
+                if since and not _builds_on(has.newest, vm, disks):
+                    since = ""
+                    continue
+                plan, state = await in_thread(partial(_planned, has, vm, read, disks, began_ms))
+                await _unless_ended(_send_all(wire, plan, state, disks), answer, read.wanted)
+            break
+        done, _ = await asyncio.wait([answer], timeout=SYNC_SECONDS)
+        if not done:
+            raise BlixardError(Code.UNAVAILABLE, f"{wire.peer} does not say that it has the copy")
+        heard(plan.point, answer.result()[0].size_bytes)
+    finally:
+        await _end(answer)
+
+
+def _builds_on(before: Point | None, vm: VmRecord, disks: Mapping[str, DiskReader]) -> bool:
+    """Whether the holder has each disk of which only the changes are known."""
+    had = {} if before is None else before.disks
+    if disks[ROOT].incremental and before is not None and before.image != vm.image_sha256:
+        return False
+    return all(
+        key in had and had[key].size_bytes <= disk.size_bytes
+        for key, disk in disks.items()
+        if disk.incremental
+    )
+
+
+def _planned(
+    has: Has, vm: VmRecord, reading: Reading, disks: Mapping[str, DiskReader], now_ms: int
+) -> tuple[Plan, bytes]:
+    """What is to be sent, and the boot state where the holder lacks it."""
+    state = boot.packed(reading.boot_state)
+    point = Point(
+        checkpoint=reading.checkpoint,
+        taken_at_ms=now_ms,
+        epoch=vm.permit_epoch,
+        quiesced=reading.quiesced,
+        image=vm.image_sha256,
+        image_format=vm.image_format.value,
+        boot=boot.digest(state),
+        disks={key: Kept(file="", size_bytes=disk.size_bytes) for key, disk in disks.items()},
+    )
+    plan = Plan(
+        point=point,
+        new={key for key, disk in disks.items() if not disk.incremental},
+        extents={key: extents.to_read(has.owed.get(key, ()), disk) for key, disk in disks.items()},
+    )
+    return plan, b"" if has.newest is not None and has.newest.boot == point.boot else state
+
+
+async def _unless_ended(
+    work: Coroutine[Any, Any, None], answer: asyncio.Future[Any], wanted: Signal
+) -> None:
+    """Do the work, until the holder fails or somebody else wants the disks."""
+    sending, asked = _beside(work), _beside(wanted.wait())
+    try:
+        await asyncio.wait([sending, answer, asked], return_when=asyncio.FIRST_COMPLETED)
+        if answer.done():
+            answer.result()
+        elif sending.done():
+            sending.result()
+        else:
+            raise BlixardError(Code.CONFLICT, "the VM's disks were needed for something else")
+    finally:
+        await _end(sending, asked)
+
+
+async def _send_all(wire: Wire, plan: Plan, state: bytes, disks: Mapping[str, DiskReader]) -> None:
+    """Each piece is read while the one before is sent."""
+    await wire.send(plan, state, patience=STALL_SECONDS)
+    ready: tuple[Piece, bytes] | None = None
+    for key, parts in plan.extents.items():
+        for batch in _batches(parts):
+            following = _beside(_piece(key, disks[key], batch))
+            try:
+                if ready is not None:
+                    await wire.send(*ready, patience=STALL_SECONDS)
+                ready = await following
+            finally:
+                await _end(following)
+    if ready is not None:
+        await wire.send(*ready, patience=STALL_SECONDS)
+    await wire.send(End(), patience=STALL_SECONDS)
+
+
+def _batches(parts: Iterable[Extent]) -> Iterator[list[Extent]]:
+    """As many at a time as go into a piece."""
+    batch: list[Extent] = []
+    room = PIECE_BYTES
+    for extent in extents.reads(parts, PIECE_BYTES):
+        needs = 0 if extent.zero else extent.length
+        if needs > room or len(batch) == _EXTENTS_MAX:
+            yield batch
+            batch, room = [], PIECE_BYTES
+        batch.append(extent)
+        room -= needs
+    if batch:
+        yield batch
+
+
+async def _piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[Piece, bytes]:
+    async def read(extent: Extent) -> tuple[Extent, bytes]:
+        return extent, b"" if extent.zero else await disk.read(extent.offset, extent.length)
+
+    return await in_thread(partial(pieces.made_of, key, await asyncio.gather(*map(read, batch))))
+
+
+def _beside(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Whoever begins it looks at its result, or ends it."""
+    return spawn(work, name="standby copy", on_failure=lambda error: None)
+
+
+async def _end(*tasks: asyncio.Future[Any]) -> None:
+    """Whatever they have come to is of no interest any more."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
