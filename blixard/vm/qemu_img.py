@@ -46,6 +46,14 @@ async def create_qcow2(
         await run_on(path, fd, words, sandbox, program, timeout_seconds)
 
 
+async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
+    """As `create_qcow2`, in a new file that is open; it is the sandbox's user's afterwards."""
+    sandbox = image_sandbox()
+    await in_thread(lambda: _lend(fd, sandbox))
+    words = ("create", "-q", "-f", "qcow2", fd_path(fd), str(size_bytes))
+    await run_on(path, fd, words, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
+
+
 async def resize_qcow2(
     path: Path,
     size_bytes: int,

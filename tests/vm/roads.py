@@ -109,7 +109,7 @@ class PrivateHost(LibvirtHost):
         backend = super().make_backend()
         backend.saves = self.saves  # type: ignore[attr-defined]
         backend.tpm_states = self.tpm_states  # type: ignore[attr-defined]
-        backend.jobs.host_root = str(self.namespaces.root)  # type: ignore[attr-defined]
+        backend.jobs.directory = self.namespaces.root / "lib"  # type: ignore[attr-defined]
         return backend
 
     async def answers(self) -> bool:

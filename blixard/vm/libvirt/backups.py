@@ -1,4 +1,4 @@
-"""The disks of a running guest at one moment, by libvirt's backup job.
+"""The disks of a running guest at one moment: by libvirt's backup job, or for a checkpoint.
 
 Every function blocks and may raise libvirtError; each takes a ``virConnect`` first.
 
@@ -15,7 +15,7 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
@@ -27,8 +27,9 @@ from blixard.model.errors import BlixardError, Code
 from blixard.vm.cloning import no_snapshot
 from blixard.vm.copying import IS_SAVED, not_to_copy
 from blixard.vm.files import PARTIAL_SUFFIX, translate_os_error
+from blixard.vm.libvirt import pulling
 from blixard.vm.libvirt.agent import ANSWER_SECONDS
-from blixard.vm.libvirt.bitmaps import forget_records
+from blixard.vm.libvirt.bitmaps import Survey, ask_qemu, went_off
 from blixard.vm.libvirt.definitions import mark_of
 from blixard.vm.libvirt.disks_xml import target
 from blixard.vm.libvirt.errors import is_no_domain, is_no_metadata, is_no_snapshot, is_wrong_state
@@ -45,7 +46,7 @@ TIMEOUT_SECONDS = 300.0
 _ELEMENT = libvirt.VIR_DOMAIN_METADATA_ELEMENT
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 _END_SECONDS = 30.0
-_ASK_AGAIN_SECONDS = 0.01
+_ASK_AGAIN_SECONDS = 0.05
 
 _log = logging.getLogger(__name__)
 
@@ -103,25 +104,45 @@ def begin(connect: Any, /, *, uuid: str, owner: str, boot: int, files: Mapping[s
     The guest is thawed before this returns, if its agent answers; `settle` sees to it otherwise.
     Raises CONFLICT where it is not the guest that was found.
     """
-    return begin_job(running(connect, uuid, owner, boot), backup_xml(files), None)
+    domain = _running(connect, uuid, owner, boot)
+    return _while_frozen(domain, lambda: domain.backupBegin(backup_xml(files), None, 0))
 
 
-def note(domain: Any) -> None:
-    """Say that something is left to undo."""
-    _note(domain, frozen=bool(_noted(domain)))
+def checkpoint(
+    connect: Any,
+    /,
+    *,
+    owner: str,
+    found: Survey,
+    place: pulling.Place,
+    name: str,
+    since: str,
+    incremental: Collection[str],
+) -> Began:
+    """Take a checkpoint and serve the disks, as `pulling` says. Otherwise as `begin`."""
+    domain = _running(connect, place.uuid, owner, place.boot)
+    actions = pulling.actions(found, name, since, incremental)
+    try:
+        _note(domain, frozen=bool(_noted(domain)))
+        pulling.prepare(domain, found, place)
+        began = _while_frozen(domain, lambda: ask_qemu(domain, "transaction", actions=actions))
+        pulling.serve(domain, found, incremental)
+    except libvirt.libvirtError as error:
+        if domain.isActive():
+            raise
+        raise went_off(place.uuid) from error
+    return began
 
 
-def begin_job(domain: Any, job: str, checkpoint: str | None) -> Began:
-    """As `begin`, for any backup job. One call to libvirt lies between the frost and the thaw."""
-    if domain.jobInfo()[0] != libvirt.VIR_DOMAIN_JOB_NONE:  # it would be waited for, frozen
-        raise BlixardError(Code.CONFLICT, f"libvirt has another job at domain {domain.name()}")
+def _while_frozen(domain: Any, act: Callable[[], object]) -> Began:
+    """Nothing but `act` lies between the frost and the thaw."""
     frozen = bool(_noted(domain))
     freeze = not frozen and _is_thawed(domain)
     _note(domain, frozen=frozen or freeze)
     thawed = True
     try:
         quiesced = freeze and _freeze(domain)
-        domain.backupBegin(job, checkpoint, 0)
+        act()
     finally:
         if frozen or freeze:
             try:
@@ -130,11 +151,6 @@ def begin_job(domain: Any, job: str, checkpoint: str | None) -> Began:
                 thawed = False
                 _log.warning("domain %s is not thawed yet: %s", domain.name(), error)
     return Began(quiesced, thawed)
-
-
-def scratch_file(directory: Path, disk: str) -> Path:
-    """Where a job that is read over NBD keeps what the guest overwrites."""
-    return directory / f"reading-{disk}.qcow2{PARTIAL_SUFFIX}"
 
 
 def backup_xml(files: Mapping[str, str]) -> str:
@@ -154,19 +170,19 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
     Raises CONFLICT where the guest went off or somebody ended the job, FAILED_PRECONDITION where
     it failed.
     """
-    domain = running(connect, uuid, owner, boot)
+    domain = _running(connect, uuid, owner, boot)
     try:
         job = domain.jobStats()
         if job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP:
             return job.get("disk_processed", 0), job.get("disk_total", 0)
         job = domain.jobStats(libvirt.VIR_DOMAIN_JOB_STATS_COMPLETED)
     except libvirt.libvirtError:
-        running(connect, uuid, owner, boot)  # that it went off says more
+        _running(connect, uuid, owner, boot)  # that it went off says more
         raise
     ours = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
     if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
         return None
-    running(connect, uuid, owner, boot)
+    _running(connect, uuid, owner, boot)
     if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
         why = job.get("errmsg", "it does not say why")
         raise BlixardError(
@@ -175,31 +191,34 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
     raise BlixardError(Code.CONFLICT, f"somebody ended the copy of the disks of domain {uuid}")
 
 
-def unsettled(connect: Any, /, *, owner: str) -> list[str]:
-    """The UUIDs of our domains that bear a note, or have a scratch file."""
+def unsettled(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
+    """The UUIDs of our domains that bear a note, or have a scratch file.
+
+    :param directory: where this process finds ``/var/lib/libvirt``.
+    """
     found = []
     for domain in connect.listAllDomains():
         try:
             mark = mark_of(domain)
             if mark is None or mark.owner != owner:
                 continue
-            if _noted(domain) is not None or _scratch_files(mark.directory):
-                found.append(domain.UUIDString())
+            uuid = domain.UUIDString()
+            if _noted(domain) is not None or any(pulling.scratch_files(directory, uuid)):
+                found.append(uuid)
         except libvirt.libvirtError as error:
             if not is_no_domain(error):
                 raise
     return found
 
 
-def settle(connect: Any, /, *, uuid: str, owner: str, end: bool) -> bool:
+def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path) -> bool:
     """Thaw a guest that we froze; with `end`, also end our job. Whether it is thawed.
 
     Raises UNAVAILABLE where the job does not end.
     """
-    found = look_up(connect, uuid, owner)
-    if found is None or found.mark is None:
+    domain = _domain(connect, uuid, owner)
+    if domain is None:
         return True
-    domain = found.domain
     frozen = noted = _noted(domain)
     try:
         if frozen:
@@ -210,6 +229,7 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool) -> bool:
     try:
         if end and noted is not None:
             _end_job(domain)
+            pulling.end(domain, pulling.Place(uuid, domain.ID(), domain.name(), directory))
             if not frozen:
                 domain.setMetadata(_ELEMENT, None, None, NAMESPACE, _LIVE)
     except libvirt.libvirtError:
@@ -217,17 +237,12 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool) -> bool:
             raise
         frozen = False
     if end:
-        forget_records(domain)
         try:
-            for file in _scratch_files(found.mark.directory):  # of a host that crashed
+            for file in pulling.scratch_files(directory, uuid):
                 file.unlink(missing_ok=True)
         except OSError as error:
             raise translate_os_error(error, "removing a scratch file") from error
     return not frozen
-
-
-def _scratch_files(directory: str) -> list[Path]:
-    return list(Path(directory).glob(scratch_file(Path(), "*").name))
 
 
 def _domain(connect: Any, uuid: str, owner: str) -> Any:
@@ -235,8 +250,7 @@ def _domain(connect: Any, uuid: str, owner: str) -> Any:
     return None if found is None or found.mark is None else found.domain
 
 
-def running(connect: Any, uuid: str, owner: str, boot: int) -> Any:
-    """The domain; raises CONFLICT unless it is the guest with that number."""
+def _running(connect: Any, uuid: str, owner: str, boot: int) -> Any:
     domain = _domain(connect, uuid, owner)
     if domain is None or domain.ID() != boot:
         raise BlixardError(Code.CONFLICT, f"domain {uuid} went off while its disks were copied")
@@ -309,7 +323,7 @@ def _has_our_job(domain: Any) -> bool:
         if error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_BACKUP:
             return False
         raise
-    files = (one.get("file", "") for one in job.iterfind("disks/disk/*"))
+    files = (one.get("file", "") for one in job.iterfind("disks/disk/target"))
     return any(file.endswith(f".qcow2{PARTIAL_SUFFIX}") for file in files)
 
 

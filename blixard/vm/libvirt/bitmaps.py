@@ -1,8 +1,7 @@
 """A domain's disks and their bitmaps. Every function blocks and may raise libvirtError.
 
-The bitmaps are all there is of a checkpoint. libvirt's own record of one stays behind when a guest
-moves and stands in the way of a new name, so it is there only while a job begins. libvirt has no
-call that lists bitmaps; QEMU is asked through it.
+The bitmaps are all there is of a checkpoint. libvirt keeps no record of it, which would stay behind
+when a guest moves and stand in the way of a new name. QEMU is asked through libvirt.
 """
 
 from __future__ import annotations
@@ -24,20 +23,20 @@ from blixard.vm.libvirt.domain_xml import ROOT_DISK, parsed
 from blixard.vm.libvirt.errors import is_no_snapshot
 from blixard.vm.libvirt.lookup import our_domain
 from blixard.vm.libvirt.saved import is_saved
-from blixard.vm.readings import chain_of
 
 
 class SeenDisk(NamedTuple):
     """The root disk or a volume: its name in the domain, its file, and QEMU's name for it.
 
-    `bitmaps`: whether each has recorded every write. Those of a disk that is only read are left
-    alone, since a guest that has it keeps them from being changed.
+    `size_bytes` is 0 while the domain is off. `bitmaps`: whether each has recorded every write.
+    Those of a disk that is only read are left alone: a guest that has it keeps them as they are.
     """
 
     name: str
     path: str
     node: str
     read_only: bool
+    size_bytes: int
     bitmaps: Mapping[str, bool]
 
 
@@ -59,6 +58,11 @@ class Survey(NamedTuple):
         """Where its own files are."""
         return Path(self.disks[0].path).parent
 
+    @property
+    def written(self) -> list[SeenDisk]:
+        """The disks that its guest can write."""
+        return [disk for disk in self.disks if not disk.read_only]
+
 
 def survey(connect: Any, /, *, uuid: str, owner: str) -> Survey:
     """Raises NOT_FOUND; UNAVAILABLE where its QEMU hangs, CONFLICT where it goes on or off."""
@@ -75,16 +79,16 @@ def survey(connect: Any, /, *, uuid: str, owner: str) -> Survey:
             if domain.isActive():
                 raise
             raise went_off(uuid) from error
-        nodes = {node["node-name"]: node.get("dirty-bitmaps", ()) for node in listed}
+        nodes = {node["node-name"]: node for node in listed}
     disks = []
     for name, path, node, read_only in _disks(root):
-        if read_only:
-            bitmaps = {}
-        elif boot is None:
-            bitmaps = bitmaps_in(Path(path))
+        if boot is None:
+            size, bitmaps = 0, {} if read_only else bitmaps_in(Path(path))
         else:
-            bitmaps = {one["name"]: _is_whole(one) for one in nodes[node] if "name" in one}
-        disks.append(SeenDisk(name, path, node, read_only, bitmaps))
+            size = nodes[node]["image"]["virtual-size"]
+            there = () if read_only else nodes[node].get("dirty-bitmaps", ())
+            bitmaps = {one["name"]: _is_whole(one) for one in there if "name" in one}
+        disks.append(SeenDisk(name, path, node, read_only, size, bitmaps))
     return Survey(
         name=domain.name(),
         boot=boot,
@@ -118,13 +122,6 @@ def written_in(connect: Any, /, *, uuid: str, owner: str, snapshot: str) -> list
     return [] if domain is None else [path for _, path, _, read in _disks(domain) if not read]
 
 
-def forget_records(domain: Any) -> None:
-    """Remove libvirt's records of our checkpoints. The bitmaps stay."""
-    for checkpoint in domain.listAllCheckpoints():
-        if chain_of(checkpoint.getName()):
-            checkpoint.delete(libvirt.VIR_DOMAIN_CHECKPOINT_DELETE_METADATA_ONLY)
-
-
 def ask_qemu(domain: Any, command: str, **arguments: object) -> Any:
     """QEMU's answer; raises FAILED_PRECONDITION with its words where it refuses."""
     named = {name.replace("_", "-"): value for name, value in arguments.items()}
@@ -135,6 +132,11 @@ def ask_qemu(domain: Any, command: str, **arguments: object) -> Any:
         message = f"the QEMU of {domain.name()} refuses {command}: {said}"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     return answer["return"]
+
+
+def node_of(source: Element) -> str:
+    """What libvirt calls the qcow2 file of a running guest's ``<source>`` in QEMU."""
+    return f"libvirt-{source.get('index')}-format"
 
 
 def went_off(uuid: str) -> BlixardError:
@@ -151,7 +153,6 @@ def _disks(root: Element) -> list[tuple[str, str, str, bool]]:
     for disk in root.iterfind("devices/disk"):
         source = disk.find("source")
         if source is not None and (is_volume(disk) or target(disk) == ROOT_DISK):
-            node = f"libvirt-{source.get('index')}-format"
             read_only = disk.find("readonly") is not None
-            found.append((target(disk), source.get("file", ""), node, read_only))
+            found.append((target(disk), source.get("file", ""), node_of(source), read_only))
     return found

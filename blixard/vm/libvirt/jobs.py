@@ -9,11 +9,9 @@ from pathlib import Path
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
-from blixard.vm import migration_sockets
 from blixard.vm.libvirt import backups
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.connection import Connection
-from blixard.vm.migrating import Sockets
 from blixard.vm.serial import SerialWork
 from blixard.vm.turns import Turn, Turns
 
@@ -25,14 +23,14 @@ _log = logging.getLogger(__name__)
 class Jobs:
     """Lets one backup job run at a domain, and leaves no guest frozen.
 
-    `host_root` is where this process finds libvirtd's ``/``.
+    `directory` is where this process finds libvirtd's ``/var/lib/libvirt``.
     """
 
     def __init__(
         self, connection: Connection, guests: Apart, serial: SerialWork, owner: str
     ) -> None:
         self.turns = Turns()
-        self.host_root = ""
+        self.directory = Path("/var/lib/libvirt")
         self._connection = connection
         self._guests = guests
         self._serial = serial
@@ -56,12 +54,6 @@ class Jobs:
             await asyncio.wait({self._settling})
         await self.turns.end_all("the daemon ends")
 
-    def sockets(self, uuid: str, name: str = "any") -> Sockets:
-        """Where a domain's job listens, as this process finds it: see migration_sockets."""
-        named = migration_sockets.sockets_of(name, f"reading {uuid}")
-        paths = {field: getattr(named, field) for field in named.__struct_fields__}
-        return Sockets(**{field: self.host_root + path for field, path in paths.items()})
-
     async def prepare(self, uuid: str, turn: Turn) -> None:
         """Before a job begins, in the domain's serial work. It is undone when the turn ends."""
         await self.settle(uuid)
@@ -84,15 +76,16 @@ class Jobs:
             self._settling = spawn(self._settle_all(), name="thaw", on_failure=_defect)
 
     async def _settle(self, uuid: str) -> bool:
-        end = uuid not in self._wanted
-        settle = partial(backups.settle, uuid=uuid, owner=self._owner, end=end)
-        thawed = await self._guests.call(
+        settle = partial(
+            backups.settle,
+            uuid=uuid,
+            owner=self._owner,
+            end=uuid not in self._wanted,
+            directory=self.directory,
+        )
+        return await self._guests.call(
             f"thaw domain {uuid}", settle, timeout_seconds=backups.TIMEOUT_SECONDS
         )
-        sockets = self.sockets(uuid)
-        if end and Path(sockets.disks).parent.exists():  # on a tmpfs
-            migration_sockets.remove(sockets)
-        return thawed
 
     async def _undo(self, uuid: str) -> None:
         self._wanted.discard(uuid)
@@ -100,7 +93,7 @@ class Jobs:
             self.settle_soon()
 
     async def _settle_all(self) -> None:
-        find = partial(backups.unsettled, owner=self._owner)
+        find = partial(backups.unsettled, owner=self._owner, directory=self.directory)
         while self._again:
             self._again = False
             try:

@@ -7,7 +7,6 @@ from typing import Any
 import libvirt
 
 from blixard.vm.copying import IS_ON, IS_SAVED, not_to_copy
-from blixard.vm.libvirt.bitmaps import forget_records
 from blixard.vm.libvirt.errors import is_wrong_state
 from blixard.vm.libvirt.lookup import check_name_free, definition_of, look_up, our_domain
 from blixard.vm.libvirt.saved import is_saved
@@ -22,7 +21,6 @@ def rename(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
     if domain.isActive() or domain.name() == name:
         return
     check_name_free(connect, uuid, name)
-    forget_records(domain)
     try:
         domain.rename(name)
     except libvirt.libvirtError as error:

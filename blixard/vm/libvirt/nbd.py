@@ -17,6 +17,7 @@ import struct
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
 from blixard.model.errors import BlixardError, Code
@@ -211,16 +212,19 @@ class Nbd:
         return BlixardError(Code.CONFLICT, f"QEMU does not serve {self._what} any more: {why}")
 
 
-def dial(path: str) -> socket.socket:
+def dial(path: Path) -> socket.socket:
     """A connection to a socket that somebody listens on; raises OSError."""
+    door = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     way = socket.socket(socket.AF_UNIX)
     try:
         way.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
         way.settimeout(HANDSHAKE_SECONDS)
-        way.connect(path)
+        way.connect(f"/proc/self/fd/{door}")  # no link is followed, and no name is too long
     except OSError:
         way.close()
         raise
+    finally:
+        os.close(door)
     return way
 
 

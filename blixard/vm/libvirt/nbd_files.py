@@ -143,9 +143,9 @@ def _door(count: int) -> tuple[socket.socket, list[socket.socket]]:
         # By descriptor: the name of a socket has little room, and TMPDIR may be long.
         fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            door.bind(name := f"/proc/self/fd/{fd}/door")
+            door.bind(f"/proc/self/fd/{fd}/door")
             door.listen(count)
-            return door, [dial(name) for _ in range(count)]
+            return door, [dial(Path(directory, "door")) for _ in range(count)]
         finally:
             os.close(fd)
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -13,28 +11,22 @@ from pathlib import Path
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.boot_state import BootState
-from blixard.model.errors import BlixardError, Code
-from blixard.vm import bitmap_files, boot_state, migration_sockets
+from blixard.model.errors import BlixardError
+from blixard.vm import bitmap_files, boot_state
 from blixard.vm.backend import Domain
 from blixard.vm.bitmap_files import Which
 from blixard.vm.checkpoints import Reading
 from blixard.vm.copying import IS_SAVED, not_to_copy
-from blixard.vm.files import translate_os_error
-from blixard.vm.libvirt import backups, bitmaps, migration, nbd, nbd_files, pulling
+from blixard.vm.libvirt import backups, bitmaps, nbd, nbd_files, pulling
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.bitmaps import SeenDisk, Survey
 from blixard.vm.libvirt.disk_readers import Naming, NbdReader, unchanged
 from blixard.vm.libvirt.jobs import Jobs
 from blixard.vm.libvirt.nbd import Nbd
+from blixard.vm.libvirt.scratch import make_scratch_files, until_full
 from blixard.vm.readings import Taken, chain_of, new_checkpoint
 from blixard.vm.serial import SerialWork
 from blixard.vm.turns import Turn
-
-LAST_BYTES = 256 << 20
-"""With less room than this, or than a twentieth of a small file system, no scratch file grows:
-a guest's write fails where the old block cannot be copied."""
-LOOK_SECONDS = 0.1
-_LOOKS_AHEAD = 10
 
 _log = logging.getLogger(__name__)
 
@@ -163,7 +155,11 @@ class Readings:
             raise
         self._read[uuid] = found
         self._jobs.turns.begin(uuid, turn)
-        watch = spawn(_watch(turn, found, readers[0].link), name="reading", on_failure=_defect)
+        scratch = None
+        if found.boot is not None:
+            place = pulling.Place(uuid, found.boot, found.name, self._jobs.directory)
+            scratch = place.here(place.directory)
+        watch = spawn(_watch(turn, readers[0].link, scratch), name="reading", on_failure=_defect)
         turn.undo.callback(watch.cancel)
         taken = Taken(
             checkpoint=name,
@@ -186,24 +182,17 @@ class Readings:
         namings: Mapping[str, Naming],
         turn: Turn,
     ) -> tuple[bool, list[NbdReader]]:
-        if (lacking := -await asyncio.to_thread(_spare_bytes, found.directory)) > 0:
-            raise BlixardError(
-                Code.RESOURCE_EXHAUSTED,
-                f"{found.directory} has no room for what the guest overwrites while its disks are "
-                f"read: free at least {(lacking >> 20) + 1} MiB there",
-            )
-        sockets = self._jobs.sockets(uuid, found.name)
-        uid, gid = await self._guests.call("tell who runs guests", migration.process_owner)
-        await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
+        assert found.boot is not None
+        place = pulling.Place(uuid, found.boot, found.name, self._jobs.directory)
+        await make_scratch_files(found, place)
         begin = partial(
-            pulling.begin,
-            uuid=uuid,
+            backups.checkpoint,
             owner=self._owner,
             found=found,
-            checkpoint=name,
+            place=place,
+            name=name,
             since=since,
             incremental={disk for disk, naming in namings.items() if naming is Naming.CHANGED},
-            socket=sockets.disks.removeprefix(self._jobs.host_root),
         )
         began = await self._guests.call(
             f"take a checkpoint of domain {uuid}", begin, timeout_seconds=backups.TIMEOUT_SECONDS
@@ -213,7 +202,7 @@ class Readings:
 
         async def link(disk: SeenDisk, export: str, context: str) -> Nbd:
             try:
-                made = Nbd(await asyncio.to_thread(nbd.dial, sockets.disks), disk.path)
+                made = Nbd(await asyncio.to_thread(nbd.dial, place.here(place.socket)), disk.path)
             except OSError as error:
                 raise bitmaps.went_off(uuid) from error
             turn.undo.push_async_callback(made.close)
@@ -229,7 +218,6 @@ class Readings:
                 marks = await link(disk, pulling.OVERLAY, nbd.DEPTH)
             data = await link(disk, disk.name, nbd.ALLOCATION)
             readers.append(NbdReader(data, marks, naming, turn))
-        await asyncio.to_thread(migration_sockets.remove, sockets)  # nobody else is to come
         return began.quiesced, readers
 
     def _boot_state(self, uuid: str, found: Survey) -> BootState:
@@ -281,32 +269,13 @@ async def _stop(servers: AsyncExitStack) -> None:
         _log.warning("at the end of a reading: %s", error)  # what it had read was right
 
 
-async def _watch(turn: Turn, found: Survey, link: Nbd) -> None:
-    """End a reading whose QEMU is gone, or whose scratch files are about to fill the disk."""
-    why = "QEMU does not serve them any more"
-    if found.boot is None:
+async def _watch(turn: Turn, link: Nbd, scratch: Path | None) -> None:
+    """End a reading whose QEMU is gone, or whose scratch files are about to fill their disk."""
+    if scratch is None:
         await link.lost.wait()
-    spare: deque[int] = deque(maxlen=_LOOKS_AHEAD)
-    while not link.lost.is_set():
-        try:
-            spare.append(await asyncio.to_thread(_spare_bytes, found.directory))
-        except BlixardError as error:
-            why = error.message
-            break
-        if spare[-1] < max(0, spare[0] - spare[-1]):  # at this rate, within as many looks again
-            why = f"{found.directory} runs full"
-            break
-        await asyncio.sleep(LOOK_SECONDS)  # a file system announces nothing
-    await turn.end(why)
-
-
-def _spare_bytes(directory: Path) -> int:
-    """Less than none where the last bytes are touched."""
-    try:
-        room = os.statvfs(directory)
-    except OSError as error:
-        raise translate_os_error(error, f"looking at {directory}") from error
-    return room.f_bavail * room.f_frsize - min(LAST_BYTES, room.f_blocks * room.f_frsize // 20)
+    elif await until_full(scratch, link.lost):
+        await turn.end(f"{scratch} runs full")
+    await turn.end("QEMU does not serve them any more")
 
 
 def _defect(error: BaseException) -> None:
