@@ -27,6 +27,12 @@
     - name: Share an image
       description: Downloads an image and copies it to nodes
       playbook: share_image
+    - name: Back up VMs
+      description: Backs up the VMs that have no recent backup, while they run
+      playbook: backup
+    - name: Restore a VM
+      description: Makes a VM of a backup, or puts one back to it
+      playbook: restore
     - name: Drain a node
       description: Moves the running VMs of a node to other nodes
       playbook: drain_node

@@ -109,6 +109,103 @@ awx_surveys:
       min: 0
       max: 2048
 
+  # A schedule may start this one, so no answer is required.
+  backup:
+    - variable: backup_vm
+      question_name: VM
+      question_description: The name of one VM. Leave this and the labels empty for all VMs.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 63
+    - variable: backup_labels
+      question_name: Labels
+      question_description: The VMs that have these, such as tier=db,stage=prod.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 2048
+    - variable: backup_store
+      question_name: Store
+      question_description: Leave empty where there is only one.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 63
+    - variable: backup_max_age
+      question_name: New enough
+      question_description: A VM with a backup this new gets no other. With 0, each gets one.
+      type: text
+      required: false
+      default: 1h
+      min: 0
+      max: 63
+    - variable: backup_verify
+      question_name: Verify
+      question_description: Read the backups once more.
+      type: multiplechoice
+      required: false
+      default: "no"
+      choices: ["no", "yes"]
+
+  restore:
+    - variable: restore_vm
+      question_name: VM
+      question_description: The name that it had when it was backed up.
+      type: text
+      required: true
+      default: ""
+      min: 1
+      max: 63
+    - variable: restore_backup
+      question_name: Backup
+      question_description: Its id. Leave empty for the newest.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 63
+    - variable: restore_store
+      question_name: Store
+      question_description: Leave empty where there is only one.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 63
+    - variable: restore_new_name
+      question_name: New name
+      question_description: Leave empty for the name that it had.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 63
+    - variable: restore_replace
+      question_name: Replace
+      question_description: A VM that has the name is stopped, and loses what it has written since the backup.
+      type: multiplechoice
+      required: false
+      default: "no"
+      choices: ["no", "yes"]
+    - variable: restore_keep_identity
+      question_name: Keep the identity
+      question_description: A VM that is gone gets its UUID and its addresses back.
+      type: multiplechoice
+      required: false
+      default: "no"
+      choices: ["no", "yes"]
+    - variable: restore_start
+      question_name: Start
+      question_description: Start the VM once it is restored.
+      type: multiplechoice
+      required: false
+      default: "yes"
+      choices: ["no", "yes"]
+
   drain_node:
     - &node
       variable: node_name

@@ -44,6 +44,8 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         return "--force moves it all the same"
     if " can move offline alone" in error.message and session.vm:
         return f"blixard vm migrate {session.vm} --offline shuts it down, moves it and starts it"
+    if error.message.startswith("there is no schedule "):
+        return "blixard vm backup schedule list"
     if error.message.startswith("there is no operation "):
         return "blixard operation list"
     if error.code is Code.NOT_FOUND:

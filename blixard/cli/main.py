@@ -13,6 +13,7 @@ import typer.main
 
 from blixard.cli import (
     audit,
+    backup_schedule,
     balance,
     cert,
     cert_caller,
@@ -69,6 +70,7 @@ def build() -> Any:
     vm_clone.add_to(vm.app)
     vm_archive.add_to(vm.app)
     vm_adopt.add_to(vm.app)
+    vm_backup.app.add_typer(backup_schedule.app, name="schedule")
     vm_backup.add_to(vm.app)
     app.add_typer(vm.app, name="vm")
     app.add_typer(image.app, name="image")

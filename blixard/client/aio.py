@@ -23,6 +23,7 @@ from blixard.client.calls.images import ImageCalls
 from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
+from blixard.client.calls.schedules import ScheduleCalls
 from blixard.client.calls.snapshots import SnapshotCalls
 from blixard.client.calls.vm_backups import VmBackupCalls
 from blixard.client.calls.vm_copies import VmCopyCalls
@@ -48,6 +49,7 @@ class AsyncClient(
     ImageCopyCalls,
     VolumeCalls,
     AccessCalls,
+    ScheduleCalls,
     MemberCalls,
     ClusterCalls,
 ):

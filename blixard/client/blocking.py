@@ -196,6 +196,11 @@ class Client:
     quota = _blocking(AsyncClient.quota)
     set_quota = _blocking(AsyncClient.set_quota)
     remove_quota = _blocking(AsyncClient.remove_quota)
+    set_backup_schedule = _blocking(AsyncClient.set_backup_schedule)
+    backup_schedule = _blocking(AsyncClient.backup_schedule)
+    backup_schedules = _blocking(AsyncClient.backup_schedules)
+    delete_backup_schedule = _blocking(AsyncClient.delete_backup_schedule)
+    prune_backup_schedule = _blocking(AsyncClient.prune_backup_schedule)
 
     members = _blocking(AsyncClient.members)
     set_member_role = _blocking(AsyncClient.set_member_role)

@@ -309,6 +309,10 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
             form="path",
         ),
     ] = ()
+    scheduled_at_once: Annotated[
+        int,
+        _meta("Backups that this node takes at a time for schedules; others wait.", ge=1, le=4),
+    ] = 2
 
 
 class Vm(msgspec.Struct, frozen=True, kw_only=True):

@@ -38,13 +38,20 @@ from blixard.daemon.bare import (
 )
 from blixard.daemon.description import describe
 from blixard.daemon.engines import make_engine
-from blixard.daemon.gauges import update_gauges, update_host, update_standbys, update_standing
+from blixard.daemon.gauges import (
+    update_gauges,
+    update_host,
+    update_schedules,
+    update_standbys,
+    update_standing,
+)
 from blixard.daemon.guest_access import GuestAccess
 from blixard.daemon.image_parts import make_fetcher, make_scrub, make_store
 from blixard.daemon.metered import MeteredConsensus
 from blixard.daemon.notify import notify
 from blixard.daemon.old_secrets import seal_old_secrets
 from blixard.daemon.presence import Presence
+from blixard.daemon.scheduling import schedule_loop
 from blixard.daemon.taking_part import Part
 from blixard.daemon.timekeeping import clocks_of, unix_ms
 from blixard.daemon.vm_work import VmWork
@@ -59,6 +66,7 @@ from blixard.reconcile.image_copies import CopyPorts, ImageCopies
 from blixard.reconcile.image_loop import ImageLoop
 from blixard.reconcile.member_loop import MemberPorts
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.schedule_loop import ScheduleLoop
 from blixard.reconcile.standby_ports import StandbyPorts, StandbyWays
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.security.audit.trail import Trail
@@ -168,6 +176,7 @@ class Node:
         self.copies = ImageCopies(self._copy_ports())
         self._arrivals: Arrivals | None = None
         self._images: ImageLoop | None = None
+        self._schedules: ScheduleLoop | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._secrets: SecretBox | None = None
         self._guests = GuestAccess(lambda: self.reason)
@@ -249,6 +258,7 @@ class Node:
             user_name=host.user_name,
             rates=Rates(limits.calls_per_second, limits.calls_at_once),
         )
+        self._schedules = schedule_loop(self.settings, pipeline, self._propose, self.on_failure)
         await pipeline.arrivals.sweep()
         self._arrivals = pipeline.arrivals
         return pipeline
@@ -291,6 +301,8 @@ class Node:
             on_failure=self.on_failure,
         )
         self._images.start()
+        assert self._schedules is not None, "pipeline() comes before run()"
+        self._schedules.start()
         if member_address:
             self.take_part(member_address)
             await self._admitted()
@@ -340,7 +352,7 @@ class Node:
             stack.push_async_callback(self._end_tasks)
             stack.push_async_callback(self._presence.close)
             guests = self._guests
-            for part in (guests.backend, guests.work, self._images, self._part):
+            for part in (guests.backend, guests.work, self._images, self._part, self._schedules):
                 if part is not None:
                     stack.push_async_callback(part.close)
 
@@ -477,6 +489,7 @@ class Node:
 
     async def _measure(self, certificates: Certificates) -> None:
         await update_host(self.metrics, self.images, certificates)
+        await update_schedules(self.metrics, self.state, self.clocks.now_ms())
         self._update_gauges()
         update_standbys(self.metrics, self.state, self.settings.node.name, self.clocks.now_ms())
         update_standing(self.metrics, self.state, self._membership.standing(), self.clocks)

@@ -17,6 +17,7 @@ from blixard.model.operation import OperationRecord, OperationState, Progress, S
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.record import ImageRecord, NodeRecord, TokenRecord, VmRecord, VmReport
+from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.secret import Sealed
 from blixard.model.snapshot import SnapshotRecord
 from blixard.model.standby import LoseStandby, ReportStandbys
@@ -608,6 +609,10 @@ Body = (
     | DropPolicy
     | PutQuota
     | DropQuota
+    | PutSchedule
+    | DropSchedule
+    | BeginRun
+    | EndRun
     | PlaceImage
     | HoldImage
     | DropReplica

@@ -97,6 +97,7 @@ _VM, _IMAGE, _TOKEN = "VmService", "VmImageService", "TokenService"
 _VOLUME, _MEMBER = "VolumeService", "MemberService"
 _POLICY, _QUOTA = "PolicyService", "QuotaService"
 _NODE = "NodeService"
+_SCHEDULE = "BackupScheduleService"
 _OPERATION = "OperationService"
 _REPLICATED = Effect.REPLICATED
 _STREAM = Kind.SERVER_STREAM
@@ -594,6 +595,36 @@ METHODS: tuple[Method, ...] = (
         g.TenantQuotaReply,
         "quota.write",
         _REPLICATED,
+    ),
+    _row(
+        _SCHEDULE,
+        "SetBackupSchedule",
+        r.SetBackupScheduleRequest,
+        r.BackupScheduleReply,
+        "vm.write",
+        _REPLICATED,
+    ),
+    _row(_SCHEDULE, "GetBackupSchedule", r.GetBackupScheduleRequest, r.BackupScheduleReply),
+    _row(
+        _SCHEDULE, "ListBackupSchedules", r.ListBackupSchedulesRequest, r.ListBackupSchedulesReply
+    ),
+    _row(
+        _SCHEDULE,
+        "DeleteBackupSchedule",
+        r.DeleteBackupScheduleRequest,
+        r.BackupScheduleReply,
+        "vm.write",
+        _REPLICATED,
+    ),
+    _row(
+        _SCHEDULE,
+        "PruneBackupSchedule",
+        r.PruneBackupScheduleRequest,
+        r.PruneBackupScheduleReply,
+        "vm.write",
+        Effect.LOCAL,
+        waits=True,
+        where=Where.NODE,
     ),
     _row(_VM, "MigrateVm", r.MigrateVmRequest, r.MigrateVmReply, "vm.write", _REPLICATED),
     _row(_OPERATION, "ListOperations", r.ListOperationsRequest, r.ListOperationsReply),

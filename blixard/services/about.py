@@ -33,6 +33,8 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     """
     if (node := _node(call, state)) is not None:
         return (replace(CLUSTER, node=node),)
+    if call.method.service == "BackupScheduleService":
+        return (_schedule(call, state),)
     find = _FINDERS.get(call.method.service)
     if find is None:
         return _CLUSTER
@@ -67,6 +69,16 @@ def _node(call: Call, state: ClusterState) -> str | None:
         return None
     one = state.operations.get(getattr(request, "id", ""))
     return None if one is None or one.plan is UNSET else one.source or one.target
+
+
+def _schedule(call: Call, state: ClusterState) -> Resource:
+    """To policies a schedule is the cluster's, under its own name and tenant."""
+    request: Any = call.request
+    name = getattr(getattr(request, "spec", request), "name", "")
+    if (found := state.schedules.get(name)) is not None:
+        return replace(CLUSTER, name=name, tenant=found.tenant)
+    own = home(call.principal) if call.principal.tenants else ""
+    return replace(CLUSTER, name=name, tenant=getattr(request, "tenant", "") or own)
 
 
 def of(record: Record) -> Resource:

@@ -19,6 +19,7 @@ from blixard.model.governing import Amounts
 from blixard.model.image import Placing
 from blixard.model.operation import MigrationWay, PlannedWay
 from blixard.model.record import VmRecord
+from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_fields import differing
 from blixard.model.vm_recovery import RecoverVm
@@ -28,10 +29,12 @@ from blixard.services.about import of
 from blixard.state import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.handover import images_with
+from blixard.state.schedules import covered
 
 SEE_IMAGE = "VmImageService/GetVmImage"
 """The right to it is what it takes to make a VM of an image, or to have its bytes otherwise."""
 UPLOAD = "VmImageService/UploadVmImage"
+TAKE_BACKUP, DELETE_BACKUPS = "VmService/BackupVm", "VmService/DeleteVmBackups"
 NEW_VM = "VmService/CreateVm"
 """Who is forbidden it gets no new VM by any other way: no clone, no import, no domain adopted."""
 
@@ -241,6 +244,14 @@ def _put_quota(state: ClusterState, body: c.PutQuota, called: str) -> Iterator[A
         yield Action("QuotaService/RemoveTenantQuota", CLUSTER, implied=True)
 
 
+def _put_schedule(state: ClusterState, body: PutSchedule, called: str) -> Iterator[Action]:
+    """What it will do with the VMs that it has by now; each backup is judged again."""
+    yield Action(called, replace(CLUSTER, name=body.spec.name, tenant=body.tenant))
+    ways = (TAKE_BACKUP,) if body.spec.keep == Retention() else (TAKE_BACKUP, DELETE_BACKUPS)
+    for vm in covered(state, ScheduleRecord(spec=body.spec, tenant=body.tenant)):
+        yield from (Action(way, of(vm), implied=True) for way in ways)
+
+
 def _migrate(state: ClusterState, body: c.BeginMigration, called: str) -> Iterator[Action]:
     move = body.operation
     restarts = move.way is MigrationWay.RESTART
@@ -318,4 +329,5 @@ _ROWS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Iterable[Action]
     c.PlaceImage: _place_image,
     c.DropImage: _drop_image,
     c.PutQuota: _put_quota,
+    PutSchedule: _put_schedule,
 }

@@ -39,6 +39,7 @@ _NAMES = {
     "MemberService": "member",
     "PolicyService": "policy",
     "QuotaService": "quota",
+    "BackupScheduleService": "schedule",
 }
 _KINDS = {VmRecord: "vm", VolumeRecord: "volume", ImageRecord: "image"}
 _SAFE = re.compile(r"[A-Za-z0-9._:-]{1,200}")

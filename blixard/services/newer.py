@@ -12,6 +12,7 @@ from typing import Any
 from blixard.model import command as c
 from blixard.model import hardware
 from blixard.model.errors import BlixardError, Code
+from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
 from blixard.model.vm_recovery import RECOVERY_LEVEL
@@ -26,6 +27,8 @@ _METHODS = {
     "OperationService/ResolveOperation": c.MOVING_LEVEL,
     "VmService/RecoverVm": RECOVERY_LEVEL,
     "NodeService/DeleteOldDisk": RECOVERY_LEVEL,
+    "BackupScheduleService/SetBackupSchedule": SCHEDULES_LEVEL,
+    "BackupScheduleService/DeleteBackupSchedule": SCHEDULES_LEVEL,
     "NodeService/CordonNode": c.PLACEMENT_LEVEL,
     "NodeService/UncordonNode": c.PLACEMENT_LEVEL,
     "NodeService/DrainNode": c.PLACEMENT_LEVEL,

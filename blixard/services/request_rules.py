@@ -41,6 +41,7 @@ from blixard.services import checks_governing as governing
 from blixard.services import checks_images as images
 from blixard.services import checks_joining as joining
 from blixard.services import checks_placement as placement
+from blixard.services import checks_schedules as schedules
 from blixard.services import guest_checks as guest
 from blixard.services.pages import PAGED
 
@@ -388,6 +389,15 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         "addresses": joining.ADDRESSES,
         "enrolment_token": joining.ENROLMENT_TOKEN,
     },
+    r.SetBackupScheduleRequest: {
+        **_OWNER,
+        "spec": schedules.SCHEDULE,
+        "update_mask": schedules.MASK,
+    },
+    r.GetBackupScheduleRequest: {"name": VM_NAME},
+    r.ListBackupSchedulesRequest: {**_OWNER, **PAGED},
+    r.DeleteBackupScheduleRequest: {"name": VM_NAME},
+    r.PruneBackupScheduleRequest: {"name": VM_NAME, **_NODE},
     g.SetPolicyRequest: {"name": VM_NAME, **_POLICY_TEXT},
     g.DeletePolicyRequest: {"name": VM_NAME},
     g.CheckPolicyRequest: _POLICY_TEXT,

@@ -12,6 +12,7 @@ from blixard.model.governing import Amounts
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.record import ImageRecord, TokenRecord, VmRecord
+from blixard.model.schedule import DropSchedule, PutSchedule
 from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import VolumeRecord
@@ -318,8 +319,10 @@ def owner(before: ClusterState, command: c.Command, resource: str) -> str:
             return old.owner if old is not None and known else body.image.owner
         case c.PutQuota():
             return body.quota.tenant
-        case c.DropQuota() | NoteVmBackups():
+        case c.DropQuota() | NoteVmBackups() | PutSchedule():
             return body.tenant
+        case DropSchedule() if body.name in before.schedules:
+            return before.schedules[body.name].tenant
     kind, _, name = resource.partition("/")
     if kind == "vm":
         found: VmRecord | VolumeRecord | ImageRecord | None = before.vm(name)

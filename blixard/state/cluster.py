@@ -26,6 +26,7 @@ from blixard.model.record import (
     TokenRecord,
     VmRecord,
 )
+from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state.fullness import Fullness
@@ -60,6 +61,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     `launches` are by ``IMAGE@NODE``: see :mod:`blixard.state.launches`. `operations` are by id,
     `platforms` by number; these stay. `rooms` and `cordons` are by node, `old_disks` by id.
+    `schedules` of backups are by name, their `runs` by the UUID of the VM.
     """
 
     cluster_id: str = ""
@@ -98,6 +100,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     rooms: HashTrieMap[str, RoomRecord] = HashTrieMap()
     cordons: HashTrieMap[str, CordonRecord] = HashTrieMap()
     old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
+    schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
+    runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()
 
     @property
     def platform(self) -> Platform | None:

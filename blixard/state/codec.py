@@ -26,10 +26,11 @@ from blixard.model.record import (
     TokenRecord,
     VmRecord,
 )
+from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.stored_spec import stored
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
-from blixard.state import vm_table
+from blixard.state import schedules, vm_table
 from blixard.state.cluster import LEVEL_BEFORE_MEMBERS, ClusterState
 
 T = TypeVar("T")
@@ -71,6 +72,8 @@ class Snapshot(Value, frozen=True):
     rooms: list[RoomRecord] | UnsetType = UNSET
     cordons: list[CordonRecord] | UnsetType = UNSET
     old_disks: list[OldDiskRecord] | UnsetType = UNSET
+    schedules: list[ScheduleRecord] | UnsetType = UNSET
+    runs: list[RunRecord] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -83,6 +86,7 @@ _record_decoders: dict[str, msgspec.msgpack.Decoder[Any]] = {
     "vms": msgspec.msgpack.Decoder(VmRecord),
     "results": msgspec.msgpack.Decoder(ResultRecord),
     "volumes": msgspec.msgpack.Decoder(VolumeRecord),
+    "runs": msgspec.msgpack.Decoder(RunRecord),
 }
 """The tables that grow with the cluster's use."""
 
@@ -129,6 +133,8 @@ def pieces(state: ClusterState) -> Iterator[bytes]:
             rooms=sorted(state.rooms.values(), key=lambda one: one.node) or UNSET,
             cordons=sorted(state.cordons.values(), key=lambda one: one.node) or UNSET,
             old_disks=sorted(state.old_disks.values(), key=lambda one: one.id) or UNSET,
+            schedules=sorted(state.schedules.values(), key=lambda one: one.name) or UNSET,
+            runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
         )
     )
 
@@ -206,6 +212,8 @@ def decode(data: bytes) -> ClusterState:
         rooms=HashTrieMap({one.node: one for one in snapshot.rooms or ()}),
         cordons=HashTrieMap({one.node: one for one in snapshot.cordons or ()}),
         old_disks=HashTrieMap({one.id: one for one in snapshot.old_disks or ()}),
+        schedules=HashTrieMap({one.name: one for one in snapshot.schedules or ()}),
+        runs=schedules.indexed(snapshot.runs or ()),
     )
     return vm_table.filled(state, snapshot.vms)
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from blixard.model import command as c
+from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
@@ -32,6 +33,7 @@ from blixard.state import (
     quotas,
     replicas,
     restores,
+    schedules,
     silence,
     snapshots,
     standbys,
@@ -107,6 +109,16 @@ COMMANDS: Mapping[type, Row] = {
     c.DropPolicy: Row(policies.drop, "policy/{0.name}", words.deleted, level=c.TENANTS_LEVEL),
     c.PutQuota: Row(quotas.put, "quota/{0.quota.tenant}", words.quota, level=c.TENANTS_LEVEL),
     c.DropQuota: Row(quotas.drop, "quota/{0.tenant}", words.deleted, level=c.TENANTS_LEVEL),
+    s.PutSchedule: Row(
+        schedules.put, "schedule/{0.spec.name}", schedules.changed, level=s.SCHEDULES_LEVEL
+    ),
+    s.DropSchedule: Row(
+        schedules.drop, "schedule/{0.name}", words.deleted, level=s.SCHEDULES_LEVEL
+    ),
+    s.BeginRun: Row(schedules.begin, "", proposer=permits.its_node, level=s.SCHEDULES_LEVEL),
+    s.EndRun: Row(
+        schedules.end, words.vm, schedules.ended, permits.its_node, level=s.SCHEDULES_LEVEL
+    ),
     c.PlaceImage: Row(
         replicas.place, "image/{0.name}:{0.version}", words.placing, level=c.PLACING_LEVEL
     ),

@@ -15,14 +15,15 @@ from rpds import HashTrieMap
 
 from blixard.model.operation import OperationRecord
 from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.schedule import ScheduleRecord
 from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
 
 
 class ScopedState(ClusterState, frozen=True, kw_only=True):
-    """`images`, `volumes`, `operations` and `old_disks` hold what is seen alone; `vms` and its
-    indexes are the whole ones, behind methods that leave out what is not seen.
+    """`images`, `volumes`, `operations`, `old_disks` and `schedules` hold what is seen alone;
+    `vms` and its indexes are the whole ones, behind methods that leave out what is not seen.
     """
 
     tenants: frozenset[str] = frozenset()
@@ -64,6 +65,7 @@ class Scope:
         self._images: tuple[Any, Any] = (None, None)
         self._volumes: tuple[Any, Any] = (None, None)
         self._operations: tuple[Any, Any] = (None, None)
+        self._schedules: tuple[Any, HashTrieMap[str, ScheduleRecord]] = (None, HashTrieMap())
 
     def of(self, state: ClusterState) -> ScopedState:
         """The state as these tenants see it."""
@@ -79,6 +81,7 @@ class Scope:
         if state.old_disks:
             own = {key: one for key, one in state.old_disks.items() if one.owner in self._tenants}
             fields["old_disks"] = HashTrieMap(own)
+        fields["schedules"] = self._own_schedules(state.schedules)
         return ScopedState(**fields, tenants=self._tenants)
 
     def _own_images(self, images: HashTrieMap[str, ImageRecord]) -> HashTrieMap[str, ImageRecord]:
@@ -89,6 +92,14 @@ class Scope:
         self, volumes: HashTrieMap[str, VolumeRecord]
     ) -> HashTrieMap[str, VolumeRecord]:
         return HashTrieMap({key: one for key, one in volumes.items() if one.owner in self._tenants})
+
+    def _own_schedules(
+        self, schedules: HashTrieMap[str, ScheduleRecord]
+    ) -> HashTrieMap[str, ScheduleRecord]:
+        if self._schedules[0] is not schedules:
+            own = {name: one for name, one in schedules.items() if one.tenant in self._tenants}
+            self._schedules = (schedules, HashTrieMap(own))
+        return self._schedules[1]
 
     def _own_operations(
         self, operations: HashTrieMap[str, OperationRecord]

@@ -88,6 +88,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
         macs=macs.moved(state.macs, vm.uuid, vm.spec.nics, ()),
         addresses=address_index.moved(state.addresses, vm.uuid, vm.spec.nics, ()),
         clones=state.clones.discard(vm.uuid),
+        runs=state.runs.discard(vm.uuid),
         **_loads(state, loads.held(vm, state.operations), {}),
         groups=groups.moved(state.groups, vm, None, state.operations),
     )

@@ -49,6 +49,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "VMs whose copies on other nodes are too old or missing: {{ $value }}"
+      - alert: BlixardBackupOverdue
+        expr: max by (job, schedule) (blixard_cluster_backups_overdue) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "VMs whose backup by schedule {{ $labels.schedule }} is overdue: {{ $value }}"
+      - alert: BlixardScheduledVmMissing
+        expr: max by (job, schedule) (blixard_cluster_scheduled_vms{state="missing"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Schedule {{ $labels.schedule }} names a VM that is not there: renamed, perhaps"
       # A counter appears with its first event, in which increase() alone sees none.
       - alert: BlixardMoveFailed
         expr: >

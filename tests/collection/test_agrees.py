@@ -152,10 +152,6 @@ WITHOUT_A_MODULE = {
         "DropVmImageCopy GetMemberCertificate RenewMemberCertificate CheckVmDisks"
     ),
     "a person looks at such a disk before it goes": "ListOldDisks DeleteOldDisk",
-    "its module is to come": (
-        "BackupVm ListVmBackups VerifyVmBackups DeleteVmBackups RestoreVm ListVmBackupStores "
-        "InitVmBackupStore"
-    ),
     "it is for a person who looks on": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "ListImageTransfers CancelImageTransfer ListEnrolments RevokeEnrolment"

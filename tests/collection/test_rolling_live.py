@@ -48,7 +48,8 @@ def settings(root: Path, name: str, **cluster: object) -> s.Settings:
     (root / name / "data").mkdir(parents=True)
     made = settings_of(root / name, name, bind_address=free_address(), **cluster)
     p2p = replace(made.p2p, bind_address=ANY_PORT)
-    return replace(made, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT))
+    backup = s.Backup(stores={"nas": str(root / "nas")})
+    return replace(made, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT), backup=backup)
 
 
 def is_ready(member: Member, role: MemberRole) -> bool:

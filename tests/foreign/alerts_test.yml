@@ -3,6 +3,26 @@ rule_files: [alerts.yml]
 tests:
   - interval: 1m
     input_series:
+      - {series: 'blixard_cluster_backups_overdue{job="blixard", instance="n1", schedule="nightly"}', values: 2x60}
+      - {series: 'blixard_cluster_backups_overdue{job="blixard", instance="n2", schedule="nightly"}', values: 2x60}
+      - {series: 'blixard_cluster_backups_overdue{job="blixard", instance="n1", schedule="hourly"}', values: 1x9 0x50}
+      - {series: 'blixard_cluster_scheduled_vms{job="blixard", schedule="hourly", state="missing"}', values: 1x90}
+      - {series: 'blixard_cluster_scheduled_vms{job="blixard", schedule="nightly", state="waiting"}', values: 9x90}
+    alert_rule_test:
+      - alertname: BlixardBackupOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, schedule: nightly}
+            exp_annotations: {summary: "VMs whose backup by schedule nightly is overdue: 2"}
+      - {alertname: BlixardBackupOverdue, eval_time: 8m}
+      - alertname: BlixardScheduledVmMissing
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard, schedule: hourly}
+            exp_annotations: {summary: "Schedule hourly names a VM that is not there: renamed, perhaps"}
+      - {alertname: BlixardScheduledVmMissing, eval_time: 30m}
+  - interval: 1m
+    input_series:
       - {series: 'up{job="blixard", instance="n1"}', values: 0x60}
       - {series: 'up{job="blixard", instance="n2"}', values: 1x60}
       - {series: 'up{job="other", instance="n3"}', values: 0x60}

@@ -54,7 +54,7 @@ def test_promtool(run: Run, node: DaemonProcess, tmp_path: Path) -> None:
         shutil.copy(file, tmp_path)
     (tmp_path / "blixard.token").touch()
     (tmp_path / "prometheus.yml").write_text(re.findall(r"```yaml\n(.*?)```", METRICS, re.S)[0])
-    assert "9 rules found" in run("promtool check config prometheus.yml")
+    assert "12 rules found" in run("promtool check config prometheus.yml")
     assert "SUCCESS" in run(f"promtool test rules {CASES.name}")
 
 

@@ -153,6 +153,7 @@ ALONE = {
     *("VmImageService/DropVmImageCopy", "VmImageService/CancelImageTransfer"),
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),
     "ClusterService/SetPlacementRules",
+    *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     "ClusterService/JoinCluster",
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),
     *("NodeService/StartVmAlone",),

@@ -23,6 +23,7 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
+from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import METHODS, Kind, Method
 from blixard.security import enrolment, tokens
@@ -154,6 +155,7 @@ ONE: dict[str, dict[str, Any]] = {
     "CreateTokenRequest": {"role": Role.VIEWER},
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
     "ResolveOperationRequest": {"host_is_off": True},
+    "SetBackupScheduleRequest": {"spec": BackupScheduleSpec(name="nightly")},
     "SetImageRulesRequest": {"update_mask": ("replicas",)},
     "SetPlacementRulesRequest": {"update_mask": ("strategy",)},
 }

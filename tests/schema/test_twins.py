@@ -26,6 +26,8 @@ from blixard.model import (
 )
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.schedule import Retention, ScheduledVm
+from blixard.model.standby import Standby
 from blixard.schema import convert
 from blixard.schema.descriptors import descriptor, file_set, message_class
 from blixard.schema.methods import BY_KEY, METHODS, Kind
@@ -43,7 +45,8 @@ VALUES = sorted(
         and issubclass(item, Value)
         and item is not Value
         and not item.__name__.endswith("Record")
-    },
+    }
+    | {Retention, ScheduledVm, Standby},  # their modules have commands too
     key=lambda cls: cls.__name__,
 )
 

@@ -24,6 +24,7 @@ from blixard.model.image import ImageRules
 from blixard.model.member import MemberRole
 from blixard.model.placement import PlacementRules
 from blixard.model.record import VmRecord, VmReport
+from blixard.model.schedule import BackupScheduleSpec, PutSchedule
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
@@ -44,6 +45,7 @@ TOKEN = r.CreateTokenRequest(
     id="0123456789ab", name="ci", role=Role.OPERATOR, secret_sha256="ab" * 32
 )
 ENROLMENT = r.CreateEnrolmentRequest(id="0123456789ab", secret_sha256="ab" * 32)
+SCHEDULE = BackupScheduleSpec(name="old", all_vms=True, at=("02:30",), paused=True)
 POLICY = 'forbid (principal == Caller::"token:nobody", action, resource);'
 REQUESTS: dict[str, tuple[Value, Value]] = {
     "VmService/CreateVm": (
@@ -184,6 +186,14 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.RevokeEnrolmentRequest(id=f"{3:012x}"),
         r.RevokeEnrolmentRequest(id=f"{2:012x}"),
     ),
+    "BackupScheduleService/SetBackupSchedule": (
+        r.SetBackupScheduleRequest(spec=replace(SCHEDULE, name="night")),
+        r.SetBackupScheduleRequest(spec=replace(SCHEDULE, name="day")),
+    ),
+    "BackupScheduleService/DeleteBackupSchedule": (
+        r.DeleteBackupScheduleRequest(name="old"),
+        r.DeleteBackupScheduleRequest(name="night"),
+    ),
     "PolicyService/SetPolicy": (
         g.SetPolicyRequest(name="night", text=POLICY),
         g.SetPolicyRequest(name="day", text=POLICY),
@@ -264,6 +274,7 @@ async def prepare(node: InProcessNode) -> None:
     await node.call("TokenService/CreateToken", replace(TOKEN, id="ba9876543210", name="old"))
     old = g.SetPolicyRequest(name="old", text=POLICY)
     await node.call("PolicyService/SetPolicy", old)
+    await node.propose(PutSchedule(spec=SCHEDULE))
     limits = g.SetTenantQuotaRequest(tenant="old", limits=Amounts(vms=1))
     await node.call("QuotaService/SetTenantQuota", limits)
     await node.apply("plain", image="tiny")

@@ -41,10 +41,12 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
 from blixard.model.record import Outcome, TokenRecord, VmRecord, VmReport
+from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeReport
 from blixard.reconcile.migration_loop import MigrationLoop
+from blixard.reconcile.schedule_loop import ScheduleLoop
 from blixard.state import codec
 from blixard.state.machine import StateMachine
 from blixard.state.plans import to_leave, under_way
@@ -71,6 +73,7 @@ async def recorded() -> AsyncIterator[tuple[InProcessNode, list[bytes]]]:
         tempfile.TemporaryDirectory() as directory,
         patch.object(StateMachine, "apply", write_down),
         patch.object(MigrationLoop, "start"),  # both sides of a move say what is written here
+        patch.object(ScheduleLoop, "start"),
     ):
         node = InProcessNode(Path(directory))
         await node.start()
@@ -105,6 +108,7 @@ async def carry_out(node: InProcessNode) -> None:
     await full_nodes(node)
     await groups(node)
     await hardware(node)
+    await schedules(node)
     await drains(node)
     await membership(node)
 
@@ -372,6 +376,24 @@ async def hardware(node: InProcessNode) -> None:
     await node.propose(c.CreateVmSnapshot(uuid=vm.uuid, expect_revision=vm.revision, name="one"))
     await node.apply("desk1", state=DesiredState.ABSENT, force=True)
     await node.wait("desk1", WaitCondition.ABSENT)
+
+
+async def schedules(node: InProcessNode) -> None:
+    """Schedules of backups and their runs, on a node that takes none by itself."""
+    await node.apply("timed", image="tiny", memory_mib=64, on_node="n1")
+    await node.wait("timed", WaitCondition.DEFINED)
+    uuid, spec = node.vm("timed").uuid, BackupScheduleSpec(vms=("timed",), every_seconds=60)
+    for name in ("kept", "dropped"):
+        for body in (
+            *[PutSchedule(spec=replace(spec, name=name))] * 2,
+            *[BeginRun(schedule=name, uuid=uuid, number=1, expect_revision=1)] * 2,
+            *[EndRun(schedule=name, uuid=uuid, number=1, message="no room")] * 2,
+            BeginRun(schedule=name, uuid=uuid, number=2, expect_revision=1),
+            EndRun(schedule=name, uuid=uuid, number=2, backup="20270131-020000-5f3a9c01"),
+            PutSchedule(spec=replace(spec, name=name, paused=True), expect_revision=1),
+        ):
+            await node.propose(body)
+    await node.propose(DropSchedule(name="dropped", expect_revision=2))
 
 
 async def drains(node: InProcessNode) -> None:

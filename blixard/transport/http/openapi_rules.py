@@ -15,6 +15,8 @@ from blixard.model.vm_fields import BY_NAME, Field
 from blixard.services.checks_governing import AMOUNTS
 from blixard.services.checks_images import IMAGE_RULES, PLACING
 from blixard.services.checks_placement import LIMITS
+from blixard.services.checks_schedules import RETENTION
+from blixard.services.checks_schedules import SPEC as SCHEDULE
 from blixard.services.request_rules import REQUESTS
 
 
@@ -43,6 +45,8 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "ImageRules": IMAGE_RULES,
     "PlacementRules": LIMITS,
     "Amounts": AMOUNTS,
+    "BackupScheduleSpec": SCHEDULE,
+    "Retention": RETENTION,
     **{request.__name__: rules for request, rules in REQUESTS.items()},
 }
 RULES = {(name, field): rule for name, rules in _TABLES.items() for field, rule in rules.items()}

@@ -13,6 +13,8 @@ from ansible_collections.blixard.core.plugins.module_utils import (
     _argspec,
     _arrivals,
     _audit,
+    _backup,
+    _backup_schedule,
     _cluster,
     _copy,
     _downloads,
@@ -39,6 +41,9 @@ SMALL = {"image": "tiny:1", "memory": 64}
 
 _MODULES: dict[str, Task] = {
     "audit_info": lambda client, params, _check: _audit.info(client, params),
+    "backup": _backup.ensure,
+    "backup_info": lambda client, params, _check: _backup.info(client, params),
+    "backup_schedule": _backup_schedule.ensure,
     "cluster": _cluster.ensure,
     "cluster_backup": _downloads.backup,
     "domain_info": lambda client, params, _check: _arrivals.domains(client, params),
@@ -93,7 +98,8 @@ def result_of(
 @pytest.fixture(scope="session")
 def daemon() -> Iterator[DaemonProcess]:
     with scratch_directory() as root:
-        process = DaemonProcess(root, prelude=_RELUCTANT_GUESTS.format(root=str(root)))
+        store = {"backup.stores": f"nas={root}/nas"}
+        process = DaemonProcess(root, settings=store, prelude=_RELUCTANT_GUESTS.format(root=root))
         with closing(process):
             process.start()
             disk = root / "tiny.raw"

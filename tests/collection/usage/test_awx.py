@@ -203,6 +203,21 @@ async def test_jobs_share_an_image_and_create_a_vm(
 
 
 @pytest.mark.long
+async def test_jobs_back_up_and_restore(jobs: Jobs, cluster: Cluster, client: AsyncClient) -> None:
+    await put_vms(client, cluster.root)
+    await client.init_vm_backup_store("nas")
+    saved = await asyncio.to_thread(jobs.run, "Blixard: Back up VMs", backup_verify="yes")
+    ids = {one.name: one.id for one in await client.vm_backups()}
+    assert saved.stats["artifact_data"]["blixard_backups"] == ids and len(ids) == 3
+
+    answers = {"restore_vm": "db1", "restore_new_name": "db2"}
+    restored = await asyncio.to_thread(jobs.run, "Blixard: Restore a VM", **answers)
+    assert restored.stats["artifact_data"]["blixard_vm"]["status"]["state"] == "running"
+    callers = {event.caller async for event in client.audit_events(vm="db2")}
+    assert f"AWX job {restored.number}" in callers
+
+
+@pytest.mark.long
 async def test_a_drain_outlives_its_job_and_the_next_job_attaches(
     jobs: Jobs, cluster: Cluster, client: AsyncClient, token: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -85,6 +85,8 @@ def furnish(task: Task, module: str, directory: Path) -> None:
         task("vm_export", name="db1", dest=str(directory / "web1.tar"))
     if module not in MAKE_THEIR_VMS:
         vm(name="web1", state="started", labels={"tier": "web"})
+    if module.startswith("blixard_backup"):
+        task("backup", state="initialized")
     task("vms", vms=[{"name": "db1", "node": "*"}])
 
 

@@ -14,6 +14,7 @@ from blixard.model.forward import Forward
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.placement import PlacementRules, PlacementSpec
+from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.schema.methods import METHODS
@@ -54,6 +55,7 @@ ALSO: dict[str, dict[str, Any]] = {
     "CreateVmRequest": {"spec": {**GOOD["spec"], "image": "d"}},
     "SetPlacementRulesRequest": {"update_mask": ["strategy"]},
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},
+    "SetBackupScheduleRequest": {"spec": {"name": "a"}},
     "GetVmImageRequest": {"name": "a"},
     "PrefetchVmImageRequest": {"on": ["n1"]},
     "PinVmImageRequest": {"on": ["n1"]},
@@ -77,6 +79,7 @@ WITHIN = {
     "Placing": ("ApplyVmImageRequest", "placing"),
     "ImageRules": ("SetImageRulesRequest", "rules"),
     "PlacementRules": ("SetPlacementRulesRequest", "rules"),
+    "BackupScheduleSpec": ("SetBackupScheduleRequest", "spec"),
     "Amounts": ("SetTenantQuotaRequest", "limits"),
 }
 """Where in a request another value is."""
@@ -111,6 +114,8 @@ def request(name: str, field: str, value: Any) -> tuple[str, dict[str, Any]]:
         return request("NicSpec", "forwards", [{"host_port": 2222, "guest_port": 22, field: value}])
     if name == "PlacementSpec":
         return request("VmSpec", "placement", {field: value})
+    if name == "Retention":
+        return request("BackupScheduleSpec", "keep", {field: value})
     if name == "Protect":
         return request("VmSpec", "protect", {field: value})
     cls, path = WITHIN.get(name, (name, ""))
@@ -193,7 +198,7 @@ def texts() -> list[tuple[str, str, bool]]:
     """(class, field, whether it is a list) of every text that has a rule."""
     values = (
         *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, Protect),
-        *(Placing, ImageRules, PlacementRules, Amounts),
+        *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, Retention),
     )
     hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUESTS, *values)}
     found = [(name, field, hints[name][field]) for name, field in RULES]

@@ -4,6 +4,9 @@ requires_ansible: ">=2.18.0"
 action_groups:
   all:
     - blixard_audit_info
+    - blixard_backup
+    - blixard_backup_info
+    - blixard_backup_schedule
     - blixard_cluster
     - blixard_cluster_backup
     - blixard_cluster_info
@@ -40,6 +43,12 @@ plugin_routing:
   modules:
     audit_info:
       redirect: blixard.core.blixard_audit_info
+    backup:
+      redirect: blixard.core.blixard_backup
+    backup_info:
+      redirect: blixard.core.blixard_backup_info
+    backup_schedule:
+      redirect: blixard.core.blixard_backup_schedule
     cluster:
       redirect: blixard.core.blixard_cluster
     cluster_backup:
@@ -103,6 +112,12 @@ plugin_routing:
   action:
     audit_info:
       redirect: blixard.core.blixard_audit_info
+    backup:
+      redirect: blixard.core.blixard_backup
+    backup_info:
+      redirect: blixard.core.blixard_backup_info
+    backup_schedule:
+      redirect: blixard.core.blixard_backup_schedule
     cluster:
       redirect: blixard.core.blixard_cluster
     cluster_backup:

@@ -473,6 +473,67 @@ CLUSTER_INFO = {"argument_spec": _with_connection()}
 
 NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"type": "str"})}
 
+_STORE = {"store": {"type": "str"}, "node": {"type": "str"}}
+_SOME_VMS = {"labels": {"type": "dict"}, "all": {"type": "bool"}}
+
+BACKUP = {
+    "argument_spec": _with_connection(
+        state={
+            "type": "str",
+            "choices": ["present", "absent", "verified", "restored", "initialized"],
+            "default": "present",
+        },
+        name={"type": "str"},
+        max_age={"type": "str"},
+        full={"type": "bool", "default": False},
+        backup={"type": "list", "elements": "str"},
+        new_name={"type": "str"},
+        replace={"type": "bool", "default": False},
+        keep_identity={"type": "bool", "default": False},
+        without_user_data={"type": "bool", "default": False},
+        **{option: _ARRIVING[option] for option in ("networks", "tenant", "start")},
+        **_SOME_VMS,
+        **_STORE,
+        **_WAITING,
+    ),
+    "mutually_exclusive": [("name", "labels", "all")],
+    "required_if": [("state", "absent", ("backup",)), ("state", "restored", ("name",))],
+}
+
+BACKUP_INFO = {
+    "argument_spec": _with_connection(
+        include={
+            "type": "list",
+            "elements": "str",
+            "choices": ["backups", "stores", "schedules"],
+            "default": ["backups"],
+        },
+        name={"type": "str"},
+        tenant={"type": "str"},
+        **_STORE,
+    )
+}
+
+BACKUP_SCHEDULE = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent", "pruned"], "default": "present"},
+        vms={"type": "list", "elements": "str"},
+        every={"type": "str"},
+        at={"type": "list", "elements": "str"},
+        weekdays={"type": "list", "elements": "str"},
+        time_zone={"type": "str"},
+        keep={
+            "type": "dict",
+            "options": {rule: {"type": "int", "default": 0} for rule in ("last", "daily", "weekly", "monthly")},
+        },
+        paused={"type": "bool"},
+        tenant={"type": "str"},
+        **_SOME_VMS,
+        **_STORE,
+    )
+}
+
 QUOTA = {
     "argument_spec": _with_connection(
         tenant={"type": "str", "required": True},

@@ -1,0 +1,244 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Backups of VMs: taken, deleted, verified, restored and listed; and their stores."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Iterable
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change, diff
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, counted, seconds, text_map
+from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
+
+SILENCE_SECONDS = 3600.0
+"""A node waits for a VM's turn, and searches a store for what is not needed, without a word."""
+NODES_AT_ONCE = 8
+CLOCKS_DIFFER_MS = 300_000
+"""A backup that is dated further ahead has no known age."""
+
+_OF_STATE = {
+    "present": ("name", "labels", "all", "max_age", "full"),
+    "absent": ("name", "backup", "node"),
+    "verified": ("name", "backup", "all", "node"),
+    "restored": (
+        *("name", "backup", "node", "new_name", "replace", "keep_identity", "without_user_data"),
+        *("networks", "tenant", "start"),
+    ),
+    "initialized": ("node",),
+}
+"""The options that count. Another one is refused: to pass it over might hit more backups than were meant."""
+
+
+def ensure(client: Client, params: dict, check_mode: bool) -> dict:
+    """The task's result. :raises ApiError: as the API does."""
+    state = params["state"]
+    for option in sorted(set().union(*_OF_STATE.values()) - set(_OF_STATE[state])):
+        if params[option]:
+            raise ApiError("invalid_argument", f"has no effect with state={state}", field=option)
+    steps = {"present": _take, "absent": _delete, "verified": _verify, "restored": _restore, "initialized": _init}
+    with naming({"backups": "backup", "spec.name": "new_name", "power": "start"}):
+        return steps[state](client, params, check_mode)
+
+
+def info(client: Client, params: dict) -> dict:
+    """The lists that `include` names."""
+    result: dict = {"changed": False}
+    if "backups" in params["include"]:
+        request = dict(_place(params), name=params["name"] or "", tenant=params["tenant"] or "")
+        reply = client.call("VmService/ListVmBackups", request)
+        result.update(backups=reply["backups"], warnings=reply["warnings"])
+    if "stores" in params["include"]:
+        result["stores"] = [one for one in _stores(client, params) if params["store"] in (None, one["name"])]
+    if "schedules" in params["include"]:
+        reply = client.call("BackupScheduleService/ListBackupSchedules", {"tenant": params["tenant"] or ""})
+        result["schedules"] = [
+            one
+            for one in reply["schedules"]
+            if params["store"] in (None, one["spec"]["store"])
+            and (not params["name"] or any(vm["name"] == params["name"] for vm in one["vms"]))
+        ]
+    return dict(result, msg=", ".join(counted(len(result[kind]), kind[:-1]) for kind in params["include"]))
+
+
+def lines(backups: Iterable[dict]) -> str:
+    """Backups as a diff shows them."""
+    return "".join(f"{one['name']}: {one['id']}\n" for one in backups)
+
+
+def _take(client: Client, params: dict, check_mode: bool) -> dict:
+    try:
+        vms = _chosen(client, params)
+    except ApiError as error:
+        if not check_mode:
+            raise
+        return dict(error.foreseen(f"backups of {params['name']}"), backups=[], taken=[], failures={})
+    outcomes = _node_by_node(client, params, vms, check_mode)
+    failed = {name: one for name, one in outcomes.items() if isinstance(one, ApiError)}
+    done = {name: one for name, one in outcomes.items() if name not in failed}
+    taken = [name for name, one in done.items() if one["new"]]
+    before = [one["backup"] for one in done.values() if not one["new"]]
+    after = [one["backup"] or {"name": name, "id": "a new one"} for name, one in done.items()]
+    msg = f"{counted(len(taken), 'backup')} {'would be taken' if check_mode else 'taken'}"
+    result = {
+        "changed": bool(taken),
+        "backups": [one["backup"] for one in done.values() if one["backup"]],
+        "taken": taken,
+        "failures": {name: error.for_task() for name, error in failed.items()},
+        "diff": diff("backups", lines(before), lines(after)),
+        "msg": msg + (f", {len(before)} new enough" if before else ""),
+        "warnings": [f"{name}: {text}" for name, one in done.items() for text in one["warnings"]],
+    }
+    if not vms:
+        result["warnings"].append("no VM matches, so nothing is backed up")
+    if len(vms) > 1 and failed:
+        said = "; ".join(f"{name}: {text}" for name, text in result["failures"].items())
+        code = next(iter(failed.values())).code
+        raise ApiError(code, f"{len(failed)} of {len(vms)} VMs have no backup. {said}").after(result)
+    for error in failed.values():
+        raise error.after(result)
+    return result
+
+
+def _chosen(client: Client, params: dict) -> list:
+    if params["name"]:
+        return [client.call("VmService/GetVmStatus", {"name": params["name"]})["vm"]]
+    if not params["labels"] and not params["all"]:
+        raise ApiError("invalid_argument", "missing: which VMs, by name, labels or all", field="name")
+    vms = client.call("VmService/ListVms", {"labels": text_map("labels", params["labels"])})["vms"]
+    return [vm for vm in vms if vm["status"]["state"] != "deleting"]
+
+
+def _node_by_node(client: Client, params: dict, vms: list, check_mode: bool) -> dict:
+    """What became of each VM, by name. A node takes one backup at a time; one that fails stops no other."""
+    fresh = None
+    if params["max_age"] is not None:
+        now_ms = client.call("ClusterService/HealthCheck", {})["now_ms"]  # backups are dated by the cluster
+        fresh = range(now_ms - seconds("max_age", params["max_age"]) * 1000, now_ms + CLOCKS_DIFFER_MS)
+    outcomes = dict.fromkeys(vm["spec"]["name"] for vm in vms)
+
+    def work(node: str) -> None:
+        with closing(client.for_thread()) as own:
+            for vm in (vm for vm in vms if vm["node"] == node):
+                try:
+                    outcomes[vm["spec"]["name"]] = _take_one(own, params, vm, fresh, check_mode)
+                except ApiError as error:
+                    outcomes[vm["spec"]["name"]] = error
+
+    with ThreadPoolExecutor(NODES_AT_ONCE) as pool:
+        list(pool.map(work, sorted({vm["node"] for vm in vms})))
+    return outcomes
+
+
+def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check_mode: bool) -> dict:
+    request = {"name": vm["spec"]["name"], "store": params["store"] or ""}
+    if fresh is not None or check_mode:  # check mode learns so whether the store is there
+        listed = client.call("VmService/ListVmBackups", request)["backups"]
+        # Those of an earlier VM of this name are listed too.
+        good = [one for one in listed if one["uuid"] == vm["uuid"] and one["created_at_ms"] in (fresh or ())]
+        if good:
+            return {"new": False, "backup": good[-1], "warnings": []}
+    if check_mode:
+        return {"new": True, "backup": None, "warnings": []}
+    last = client.final("VmService/BackupVm", dict(request, full=params["full"]), SILENCE_SECONDS)
+    return {"new": True, "backup": last["backup"], "warnings": last["warnings"]}
+
+
+def _delete(client: Client, params: dict, check_mode: bool) -> dict:
+    request = dict(_place(params), name=params["name"] or "")
+    listed = client.call("VmService/ListVmBackups", request)["backups"]
+    found = [one for one in listed if one["id"] in params["backup"]]
+    gone, freed, warnings = [one["id"] for one in found], 0, []
+    if params["backup"] and not check_mode:  # also one that is too damaged to be listed
+        request["backups"] = params["backup"]
+        reply = client.call("VmService/DeleteVmBackups", request, SILENCE_SECONDS)
+        gone, freed, warnings = reply["deleted"], reply["freed_bytes"], reply["warnings"]
+    done = "would be deleted" if check_mode else f"deleted, {binary_size(freed)} freed"
+    return {
+        "changed": bool(gone),
+        "backups": found,
+        "diff": diff("backups", lines(found), None),
+        "msg": f"{counted(len(gone), 'backup')} {done}",
+        "warnings": warnings,
+    }
+
+
+def _verify(client: Client, params: dict, check_mode: bool) -> dict:
+    """It changes nothing, so check mode does the same."""
+    if not (params["name"] or params["backup"] or params["all"]):
+        raise ApiError("invalid_argument", "missing: which backups, by name, backup or all", field="name")
+    request = dict(_place(params), name=params["name"] or "", backups=params["backup"] or [])
+    verdicts = client.stream(
+        "VmService/VerifyVmBackups", request, lambda items: [one for one in items if one["backup"]], SILENCE_SECONDS
+    )
+    failures = {one["backup"]["id"]: one["problem"] for one in verdicts if one["problem"]}
+    result = {"changed": False, "backups": [one["backup"] for one in verdicts], "failures": failures}
+    if not verdicts:
+        raise ApiError("not_found", "there is no backup to verify").after(result)
+    if failures:
+        said = "; ".join(f"{key}: {problem}" for key, problem in failures.items())
+        raise ApiError("failed_precondition", f"{len(failures)} of {len(verdicts)} not whole. {said}").after(result)
+    return dict(result, msg=f"{counted(len(verdicts), 'backup')} whole")
+
+
+def _restore(client: Client, params: dict, check_mode: bool) -> dict:
+    ids, name = params["backup"] or [""], params["new_name"] or params["name"]
+    if len(ids) > 1:
+        raise ApiError("invalid_argument", "a VM is restored from one backup", field="backup")
+    old = find(client, name)
+    if old is not None and not params["replace"]:
+        return {"changed": False, "vm": old, "msg": f"vm {name} exists already, and is left as it is"}
+    request = dict(_place(params), backup=ids[0], networks=params["networks"] or [], dry_run=check_mode)
+    request.update({option: params[option] or "" for option in ("name", "new_name", "tenant")})
+    request.update({option: params[option] for option in ("replace", "keep_identity", "without_user_data")})
+    request["power"] = "running" if params["start"] else "stopped"
+    try:
+        last = client.final("VmService/RestoreVm", request, SILENCE_SECONDS)
+    except ApiError as error:
+        is_on = old is not None and old["status"]["state"] != "stopped" and error.code == "failed_precondition"
+        if not check_mode or not is_on:
+            raise
+        warning = f"vm {name}: {error.for_task()}. Check mode takes it that a task before this one stops it"
+        last = {"vm": old, "backup": ids[0] or "the newest", "warnings": [warning]}
+    result = {
+        "changed": True,
+        "vm": last["vm"],
+        "restored": last["backup"],
+        "diff": diff(f"vm {name}", old and {"disks": "as they are"}, {"disks": f"as in backup {last['backup']}"}),
+        "msg": f"vm {name} {'would be restored' if check_mode else 'restored'} from backup {last['backup']}",
+        "warnings": last["warnings"],
+    }
+    if params["wait"] and not check_mode:
+        try:
+            result["vm"] = wait_until(client, dict(params, name=name), "running" if params["start"] else "defined")
+        except ApiError as error:
+            raise error.after(result)
+    return result
+
+
+def _init(client: Client, params: dict, check_mode: bool) -> dict:
+    if check_mode:
+        stores = _stores(client, params)
+        found = [one for one in stores if params["store"] in (None, one["name"])]
+        if len(found) != 1:
+            names = ", ".join(one["name"] for one in stores) or "none"
+            raise ApiError("not_found", f"name one of the node's backup.stores: {names}", field="store")
+        store, changed = found[0], not found[0]["id"]
+    else:
+        reply = client.call("VmService/InitVmBackupStore", _place(params))
+        store, changed = reply["store"], reply["changed"]
+    shown = {"path": store["path"]}
+    return dict(change(f"store {store['name']}", None if changed else shown, shown, check_mode), store=store)
+
+
+def _stores(client: Client, params: dict) -> list:
+    return client.call("VmService/ListVmBackupStores", {"node": params["node"] or ""})["stores"]
+
+
+def _place(params: dict) -> dict:
+    return {"store": params["store"] or "", "node": params["node"] or ""}

@@ -1,0 +1,100 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_backup_info
+short_description: List the backups, stores and schedules of a Blixard cluster
+version_added: "0.10.0"
+description:
+  - Lists the backups in a store, the stores of a node, and the schedules with how each last went for each VM.
+options:
+  include:
+    description: What to list.
+    type: list
+    elements: str
+    choices: [backups, stores, schedules]
+    default: [backups]
+  name:
+    description: Only the backups and the schedules of this VM, which may be gone.
+    type: str
+  tenant:
+    description: Only the backups and the schedules of this tenant.
+    type: str
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: N/A
+    details: This module changes nothing.
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.backup
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_backup
+  - module: blixard.core.blixard_backup_schedule
+"""
+
+EXAMPLES = r"""
+- name: Find the backups of a VM
+  blixard.core.blixard_backup_info:
+    name: web1
+  register: found
+
+- name: Fail if a scheduled backup is overdue
+  blixard.core.blixard_backup_info:
+    include: schedules
+  register: found
+  failed_when: found.schedules | map(attribute='vms') | flatten | selectattr('overdue') | length > 0
+"""
+
+RETURN = r"""
+backups:
+  description: The backups, oldest first, with the keys of RV(blixard.core.blixard_backup#module:backups).
+  type: list
+  elements: dict
+  returned: when O(include) has it
+stores:
+  description: The node's stores. C(problem) says why one cannot be written to.
+  type: list
+  elements: dict
+  returned: when O(include) has it
+  sample: [{name: nas, path: /mnt/nas/blixard, free_bytes: 4398046511104, problem: ""}]
+schedules:
+  description: The schedules, with the keys of RV(blixard.core.blixard_backup_schedule#module:schedule).
+  type: list
+  elements: dict
+  returned: when O(include) has it
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: 7 backups
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import BACKUP_INFO
+from ansible_collections.blixard.core.plugins.module_utils._backup import info
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **BACKUP_INFO)
+    finish(module, info)
+
+
+if __name__ == "__main__":
+    main()

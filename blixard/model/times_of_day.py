@@ -1,0 +1,77 @@
+"""Times of day and days of the week as people type them. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+from blixard.model.spelling import SpellingError
+from blixard.model.validate import shown
+
+_DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+WEEKDAYS = tuple(day[:3] for day in _DAYS)
+"""As they are kept, in the order of ``date.weekday()``."""
+
+_TIME = re.compile(
+    r"(?P<hour>[0-9]{1,2})(?:[:.h](?P<minute>[0-9]{2})(?::00)?|h)?\s*(?:(?P<half>[ap])\.?m\.?)?"
+)
+_NAMED_TIMES = {"midnight": "00:00", "noon": "12:00"}
+_NAMED_DAYS = {"weekdays": range(5), "weekend": (5, 6), "weekends": (5, 6), "daily": range(7)}
+_RANGE = re.compile(r"\s*(?:-|\u2013|\.\.| to )\s*")
+
+
+def times(texts: Iterable[str]) -> tuple[str, ...]:
+    """Times such as ``2:30``, ``14h30``, ``2:30 pm`` or ``noon``, several with commas between
+    them: as ``HH:MM``, in order, none twice. :raises SpellingError: otherwise.
+    """
+    return tuple(sorted(set(map(_time, _parts(texts)))))
+
+
+def weekdays(texts: Iterable[str]) -> tuple[str, ...]:
+    """Days such as ``Sunday``, ``sat,sun``, ``mon-fri`` or ``weekdays``: of WEEKDAYS, in order.
+    None at all for all seven. :raises SpellingError: otherwise.
+    """
+    found = {day for part in _parts(texts) for day in _days(part)}
+    return () if len(found) == len(_DAYS) else tuple(WEEKDAYS[day] for day in sorted(found))
+
+
+def _parts(texts: Iterable[str]) -> Iterator[str]:
+    return (part.strip() for text in texts for part in text.split(","))
+
+
+def _time(text: str) -> str:
+    given = text.lower()
+    if given in _NAMED_TIMES:
+        return _NAMED_TIMES[given]
+    found = _TIME.fullmatch(given)
+    if found is None:
+        raise SpellingError(f"{shown(text)} is not a time of day: write it like 02:30 or 2:30 pm")
+    hour, minute = int(found["hour"]), int(found["minute"] or 0)
+    if (hour, minute, found["half"]) == (24, 0, None):
+        raise SpellingError(f"{shown(text)} could be of two days: write 00:00, when a day begins")
+    if minute > 59 or hour not in (range(1, 13) if found["half"] else range(24)):
+        raise SpellingError(f"{shown(text)} is on no clock: 00:00 to 23:59, or 12 am to 11:59 pm")
+    if found["half"]:
+        hour = hour % 12 + (12 if found["half"] == "p" else 0)
+    return f"{hour:02}:{minute:02}"
+
+
+def _days(text: str) -> Iterable[int]:
+    given = text.lower()
+    if given in _NAMED_DAYS:
+        return _NAMED_DAYS[given]
+    ends = [_day(word, text) for word in _RANGE.split(given, maxsplit=1)]
+    return [(ends[0] + step) % 7 for step in range((ends[-1] - ends[0]) % 7 + 1)]
+
+
+def _day(word: str, text: str) -> int:
+    if word.isdecimal():
+        raise SpellingError(
+            f"{shown(text)}: weeks are counted from Sunday or from Monday: write the name, as mon"
+        )
+    for number, day in enumerate(_DAYS):
+        if len(word) >= 2 and f"{day}s".startswith(word):
+            return number
+    raise SpellingError(
+        f"{shown(text)} is not a day of the week: write it like sunday, sat,sun or mon-fri"
+    )

@@ -1,0 +1,215 @@
+"""Each node takes the backups that schedules want of its own VMs, a few at a time.
+
+An attempt is in the replicated state before it begins. So whoever has the VM after a crash or a
+move finds it, looks whether its backup is there, and says how it went.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.config.time_zones import zone_or_utc
+from blixard.model.command import Body
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import Outcome
+from blixard.model.schedule import MESSAGE_MAX, BeginRun, EndRun, RunRecord, ScheduleRecord
+from blixard.model.vm_backup import backup_id
+from blixard.scheduler.backup_turns import Turn, turns_on
+from blixard.state.cluster import ClusterState
+from blixard.state.schedules import run_of
+
+_log = structlog.get_logger(__name__)
+
+LOOK_SECONDS = 30.0
+"""No later than that: nobody says that a clock was set."""
+LEAST_SECONDS = 0.2
+"""No sooner than that: the state may change a thousand times a second."""
+AGAIN_SECONDS = 2.0
+"""After a proposal that was not carried out."""
+
+
+class Backups(Protocol):
+    """What a schedule does with one VM of this node, by its UUID. All raise BlixardError."""
+
+    async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
+        """Take the backup with that id; warnings."""
+        ...
+
+    async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
+        """Whether that backup is in the store."""
+        ...
+
+    async def prune(self, name: str, uuid: str) -> None:
+        """Remove the backups that the schedule of that name does not keep."""
+        ...
+
+
+@dataclass(frozen=True, kw_only=True)
+class SchedulePorts:
+    """This node, the state, the time, and how many backups it takes `at_once`."""
+
+    node: str
+    state: Callable[[], ClusterState]
+    watch: Callable[[], AsyncIterator[int]]
+    propose: Callable[[Body], Awaitable[Outcome]]
+    now_ms: Callable[[], int]
+    backups: Backups
+    at_once: int
+
+
+def id_of(state: ClusterState, run: RunRecord) -> str:
+    """The id of the backup that an attempt takes."""
+    return backup_id(run.began_ms, f"{state.cluster_id} {run.schedule} {run.uuid} {run.number}")
+
+
+@contextmanager
+def _defects_told() -> Iterator[None]:
+    """As in a call: what lies in a store is no reason to end the daemon, again and again."""
+    try:
+        yield
+    except BlixardError:
+        raise
+    except Exception as error:
+        _log.exception("a scheduled backup met a defect")
+        raise BlixardError(Code.INTERNAL, "a defect: the daemon's log says more") from error
+
+
+class ScheduleLoop:
+    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+
+    def __init__(
+        self, ports: SchedulePorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
+        self._ports = ports
+        self._on_failure = on_failure
+        self._news = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._busy: dict[str, asyncio.Task[None]] = {}
+
+    def start(self) -> None:
+        """Begin; the engine must have started, and the backend be open."""
+        for work in (self._watch(), self._run()):
+            self._tasks.append(spawn(work, name="schedules", on_failure=self._on_failure))
+
+    async def close(self) -> None:
+        """Break off what is under way; the next start takes it again."""
+        tasks = {*self._tasks, *self._busy.values()}
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    async def _watch(self) -> None:
+        async for _ in self._ports.watch():
+            if self._ports.state().schedules:
+                self._news.set()
+
+    async def _run(self) -> None:
+        while True:
+            self._news.clear()
+            seconds = self._look() if self._ports.state().schedules else None
+            await asyncio.sleep(LEAST_SECONDS)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._news.wait()
+
+    def _look(self) -> float:
+        """Begin what is due; in how many seconds to look again."""
+        ports, state, now_ms = self._ports, self._ports.state(), self._ports.now_ms()
+        for vm in state.vms_on(ports.node):
+            for run in state.runs.get(vm.uuid, ()):
+                if not run.ended_ms and self._has_place(vm.uuid):
+                    self._begin(vm.uuid, self._conclude(run))
+        seconds = LOOK_SECONDS
+        for turn in turns_on(state, ports.node, now_ms, zone_or_utc):
+            if turn.from_ms > now_ms:
+                seconds = min(seconds, (turn.from_ms - now_ms) / 1000)
+            elif self._has_place(turn.vm.uuid):
+                self._begin(turn.vm.uuid, self._attempt(turn))
+        return max(0.0, seconds - LEAST_SECONDS)
+
+    def _has_place(self, uuid: str) -> bool:
+        return uuid not in self._busy and len(self._busy) < self._ports.at_once
+
+    def _begin(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
+        def done(_: object) -> None:
+            del self._busy[uuid]
+            self._news.set()
+
+        self._busy[uuid] = spawn(work, name="scheduled backup", on_failure=self._on_failure)
+        self._busy[uuid].add_done_callback(done)
+
+    async def _attempt(self, turn: Turn) -> None:
+        schedule, uuid = turn.schedule, turn.vm.uuid
+        begin = BeginRun(
+            schedule=schedule.name, uuid=uuid, number=turn.number, expect_revision=schedule.revision
+        )
+        if not await self._told(begin):
+            return
+        state = self._ports.state()
+        if (run := run_of(state, schedule.name, uuid)) is None:
+            return
+        try:
+            with _defects_told():
+                warnings = await self._ports.backups.take(schedule, uuid, id_of(state, run))
+        except BlixardError as error:
+            await self._end(run, "", error.message)
+        else:
+            await self._end(run, id_of(state, run), *warnings, await self._pruned(schedule, uuid))
+
+    async def _conclude(self, run: RunRecord) -> None:
+        """An attempt that nobody is making any more."""
+        state = self._ports.state()
+        if (schedule := state.schedules.get(run.schedule)) is None:
+            return
+        backup, there = id_of(state, run), False
+        with suppress(BlixardError), _defects_told():  # the next attempt says what is wrong
+            there = await self._ports.backups.has(schedule, run.uuid, backup)
+        if there:
+            await self._end(run, backup, await self._pruned(schedule, run.uuid))
+        elif run.node == self._ports.node:
+            await self._end(run, "", f"blixardd on {run.node} was stopped or cut off meanwhile")
+        else:
+            await self._end(run, "", f"the VM left {run.node} meanwhile")
+
+    async def _pruned(self, schedule: ScheduleRecord, uuid: str) -> str:
+        """What went wrong with it, or ''."""
+        try:
+            with _defects_told():
+                await self._ports.backups.prune(schedule.name, uuid)
+        except BlixardError as error:
+            return f"when older backups were to be removed: {error.message}"
+        return ""
+
+    async def _end(self, run: RunRecord, backup: str, *said: str) -> None:
+        message = "; ".join(filter(None, said))[:MESSAGE_MAX]
+        about = {"schedule": run.schedule, "vm": run.uuid, "message": message}
+        if backup:
+            _log.info("a scheduled backup is taken", backup=backup, **about)
+        else:
+            _log.warning("a scheduled backup failed", **about)
+        await self._told(
+            EndRun(
+                schedule=run.schedule,
+                uuid=run.uuid,
+                number=run.number,
+                backup=backup,
+                message=message,
+            )
+        )
+
+    async def _told(self, body: BeginRun | EndRun) -> bool:
+        """Whether it was carried out. If not, a later look at the state says what is left to do."""
+        try:
+            return (await self._ports.propose(body)).code is None
+        except BlixardError as error:
+            _log.info("cannot tell the cluster of a scheduled backup", error=str(error))
+            await asyncio.sleep(AGAIN_SECONDS)
+            return False

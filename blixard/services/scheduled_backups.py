@@ -1,0 +1,142 @@
+"""What a schedule does with backups: takes them, and removes those that it does not keep."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+import msgspec
+
+from blixard.backups import contents
+from blixard.backups.manifest import Content, label_of
+from blixard.backups.packs import Damaged
+from blixard.backups.visit import Store
+from blixard.config.time_zones import zone_or_utc
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import Outcome, VmRecord
+from blixard.model.schedule import ScheduleRecord
+from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup_commands import NoteVmBackups
+from blixard.scheduler.retention import Dated, kept
+from blixard.security.principal import Principal
+from blixard.services.about import of
+from blixard.services.actions import DELETE_BACKUPS, TAKE_BACKUP
+from blixard.services.core import Core, accepted
+from blixard.services.judge import Judge
+from blixard.services.vm_backup_keeping import backups_of, delete_backups
+from blixard.services.vm_backup_taking import take_backup
+
+
+class ScheduledBackups:
+    """reconcile.schedule_loop.Backups. :param propose: as this node."""
+
+    def __init__(
+        self, core: Core, judge: Judge, propose: Callable[[c.Body], Awaitable[Outcome]]
+    ) -> None:
+        self._core, self._judge, self._propose = core, judge, propose
+
+    async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
+        """Take the backup with that id; warnings."""
+        if (vm := self._core.state.vms.get(uuid)) is not None:
+            await self._check(schedule, TAKE_BACKUP, vm)
+        taken = await take_backup(
+            self._core, uuid, store=schedule.spec.store, backup_id=backup, schedule=schedule.name
+        )
+        return taken.warnings
+
+    async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
+        """Whether that backup is in the store."""
+        there = await backups_of(self._core, uuid, store=schedule.spec.store)
+        return any(one.id == backup for one in there)
+
+    async def prune(self, name: str, uuid: str) -> None:
+        """By the rules as they are now: a backup may have taken hours."""
+        core = self._core
+        await core.consensus.read_index()
+        schedule, vm = core.state.schedules.get(name), core.state.vms.get(uuid)
+        if schedule is None or vm is None or schedule.spec.paused or not schedule.covers(vm):
+            return
+        store = schedule.spec.store
+        verdicts = await retained(core, schedule, await backups_of(core, uuid, store=store))
+        if going := [one.backup for one in verdicts if not one.kept_by]:
+            await self._check(schedule, DELETE_BACKUPS, vm)
+            accepted(await self._propose(deletion(vm, store, going)))
+            if hindrance := (await delete_backups(core, going, store=store)).hindrance:
+                raise BlixardError(Code.FAILED_PRECONDITION, told(hindrance, schedule))
+
+    async def _check(self, schedule: ScheduleRecord, method: str, vm: VmRecord) -> None:
+        state, author = self._core.state, author_of(schedule)
+        if self._judge.behind(state):
+            await self._judge.prepare(state)
+        if author is not None and (policy := self._judge.why_not(state, author, method, of(vm))):
+            raise BlixardError(
+                Code.PERMISSION_DENIED,
+                f"policy {policy} forbids {author.describe()}, who has set the schedule, "
+                f"{method.partition('/')[2]} on VM {vm.name}",
+            )
+
+
+def author_of(schedule: ScheduleRecord) -> Principal | None:
+    """Who has set it last; None where no caller has."""
+    return msgspec.msgpack.decode(schedule.author, type=Principal) if schedule.author else None
+
+
+async def retained(
+    core: Core, schedule: ScheduleRecord, backups: Sequence[VmBackup]
+) -> list[r.RetainedBackup]:
+    """Those of one VM's backups that are the schedule's, each with the rules that keep it.
+
+    Where any would go, those that stay are looked at: one that is not whole takes no place.
+
+    :param backups: oldest first. :raises BlixardError:
+    """
+    own = {
+        one.id: one
+        for one in backups
+        if (one.schedule, one.cluster_id) == (schedule.name, core.state.cluster_id)
+        and schedule.tenant in {"", one.tenant}
+    }
+    zone, now_ms, whole = zone_or_utc(schedule.spec.time_zone), core.now_ms(), dict[str, bool]()
+    while True:
+        dated = [Dated(key, one.created_at_ms, whole.get(key, True)) for key, one in own.items()]
+        rules = kept(dated, schedule.spec.keep, now_ms, zone)
+        unseen = [own[key] for key in rules if key not in whole]
+        if len(rules) == len(own) or not unseen:
+            return [r.RetainedBackup(backup=own[key], kept_by=rules.get(key, ())) for key in own]
+        async with core.backups.visit(schedule.spec.store) as visit:
+            whole |= await visit.run(partial(_wholeness, backups=unseen))
+
+
+def deletion(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBackups:
+    """For the audit log, before it is done."""
+    ids = tuple(one.id for one in backups)
+    return NoteVmBackups(action="deleted", store=store, name=vm.name, tenant=vm.owner, backups=ids)
+
+
+def told(hindrance: str, schedule: ScheduleRecord) -> str:
+    """Why not all room was freed, for who sees a schedule: it may name another tenant's backup."""
+    return "not all room could be freed" if schedule.tenant else hindrance
+
+
+def _wholeness(store: Store, backups: Sequence[VmBackup]) -> dict[str, bool]:
+    """Whether all pieces are there, and none is known to be damaged. Blocks.
+
+    Backups of one VM have most of their lists in common, and each is looked at once.
+    """
+    lists: dict[str, bool] = {}
+
+    def has(name: str) -> bool:
+        if name not in lists:
+            lists[name] = contents.is_whole(store.pieces, Content(lists={0: name}))
+        return lists[name]
+
+    def is_whole(backup: VmBackup) -> bool:
+        try:
+            body = store.directory.manifest(label_of(backup)).body
+        except (Damaged, FileNotFoundError):
+            return False
+        return all(has(name) for _, one in body.contents() for name in one.lists.values())
+
+    return {one.id: is_whole(one) for one in backups}

@@ -1,0 +1,168 @@
+"""The rules for schedules of backups and their runs, and what the audit log says of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import asdict, replace
+from rpds import HashTrieMap
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import VmRecord
+from blixard.model.schedule import (
+    MESSAGE_MAX,
+    SCHEDULES_MAX,
+    BackupScheduleSpec,
+    BeginRun,
+    DropSchedule,
+    EndRun,
+    PutSchedule,
+    RunRecord,
+    ScheduleRecord,
+)
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+
+Step = tuple[ClusterState, str]
+
+_WHEN = ("every_seconds", "at", "weekdays", "paused", "store")
+"""Where one of these changes, turns count anew."""
+
+
+def run_of(state: ClusterState, schedule: str, uuid: str) -> RunRecord | None:
+    """How a schedule last went for a VM; None before its first attempt."""
+    return next((run for run in state.runs.get(uuid, ()) if run.schedule == schedule), None)
+
+
+def covered(state: ClusterState, schedule: ScheduleRecord) -> list[VmRecord]:
+    """The VMs that a schedule backs up, in no order."""
+    named = schedule.spec.vms
+    vms = filter(None, map(state.vm, named)) if named else state.vms_seen()
+    return [vm for vm in vms if schedule.covers(vm)]
+
+
+def indexed(runs: Iterable[RunRecord]) -> HashTrieMap[str, tuple[RunRecord, ...]]:
+    """The table of runs: by the VM's UUID, in the order given."""
+    found: dict[str, tuple[RunRecord, ...]] = {}
+    for run in runs:
+        found[run.uuid] = (*found.get(run.uuid, ()), run)
+    return HashTrieMap(found)
+
+
+def put(state: ClusterState, command: c.Command, body: PutSchedule) -> Step:
+    """Keep a schedule. Of VMs that it has no more, and of another store, its runs are forgotten."""
+    name, old = body.spec.name, state.schedules.get(body.spec.name)
+    _check_revision(old, body.expect_revision)
+    others = [one for one in state.schedules.values() if one.name != name]
+    if sum(one.tenant == body.tenant for one in others) >= SCHEDULES_MAX:
+        raise Refused(
+            Code.RESOURCE_EXHAUSTED,
+            f"there are {SCHEDULES_MAX} schedules, and no more can be kept: one can have many VMs",
+            field="spec.name",
+        )
+    new = ScheduleRecord(
+        spec=body.spec,
+        tenant=body.tenant,
+        author=body.author,
+        revision=body.expect_revision + 1,
+        since_ms=command.at_ms,
+    )
+    if old is not None:
+        if all(getattr(old.spec, field) == getattr(new.spec, field) for field in _WHEN):
+            new = replace(new, since_ms=old.since_ms)
+        same_store = old.spec.store == new.spec.store
+        state = _forgetting(state, name, but=lambda vm: same_store and new.covers(vm))
+    return replace(state, schedules=state.schedules.insert(name, new)), name
+
+
+def drop(state: ClusterState, command: c.Command, body: DropSchedule) -> Step:
+    """Forget a schedule and its runs."""
+    _check_revision(state.schedules.get(body.name), body.expect_revision)
+    state = _forgetting(state, body.name, but=lambda vm: False)
+    return replace(state, schedules=state.schedules.discard(body.name)), body.name
+
+
+def begin(state: ClusterState, command: c.Command, body: BeginRun) -> Step:
+    """An attempt is under way from now on, unless it was decided on an older state."""
+    schedule, old = state.schedules.get(body.schedule), run_of(state, body.schedule, body.uuid)
+    _check_revision(schedule, body.expect_revision)
+    if schedule is None or not schedule.covers(state.vms[body.uuid]):
+        raise Refused(Code.CONFLICT, f"schedule {body.schedule} does not have the VM")
+    if body.number != (1 if old is None else old.number + 1) or (old and not old.ended_ms):
+        raise Refused(Code.CONFLICT, f"attempt {body.number} is not the next one")
+    node, now_ms = command.proposer, command.at_ms
+    if old is None:
+        run = RunRecord(
+            schedule=body.schedule,
+            uuid=body.uuid,
+            number=1,
+            node=node,
+            first_ms=now_ms,
+            began_ms=now_ms,
+        )
+    else:
+        run = replace(old, number=body.number, node=node, began_ms=now_ms, ended_ms=0)
+    return _with_run(state, run), body.uuid
+
+
+def end(state: ClusterState, command: c.Command, body: EndRun) -> Step:
+    """Keep how an attempt went."""
+    run = run_of(state, body.schedule, body.uuid)
+    if run is None or run.number != body.number or run.ended_ms:
+        raise Refused(Code.CONFLICT, f"attempt {body.number} is not under way")
+    run = replace(run, ended_ms=command.at_ms, message=body.message[:MESSAGE_MAX])
+    if body.backup:
+        run = replace(run, failures=0, backup=body.backup, backup_ms=run.began_ms)
+    else:
+        run = replace(run, failures=run.failures + 1)
+    return _with_run(state, run), body.uuid
+
+
+def changed(before: ClusterState, command: c.Command, body: PutSchedule) -> tuple[str, ...]:
+    """For the audit log: what is new of a schedule."""
+    old = before.schedules.get(body.spec.name)
+    had, has = _fields(BackupScheduleSpec() if old is None else old.spec), _fields(body.spec)
+    differ = (f"{name}={has[name]}" for name in has if name != "name" and has[name] != had[name])
+    return (*(("created",) if old is None else ()), *differ)
+
+
+def ended(before: ClusterState, command: c.Command, body: EndRun) -> tuple[str, ...]:
+    """For the audit log: what a schedule has done with a VM."""
+    result = f"backup={body.backup}" if body.backup else "failed"
+    return f"schedule={body.schedule}", result
+
+
+def _fields(spec: BackupScheduleSpec) -> dict[str, str]:
+    fields = asdict(spec) | {f"keep_{rule}": count for rule, count in asdict(spec.keep).items()}
+    del fields["keep"]
+    fields["labels"] = tuple(sorted(map("=".join, spec.labels.items())))
+    return {name: _written(value) for name, value in fields.items()}
+
+
+def _written(value: object) -> str:
+    if isinstance(value, tuple):
+        return ",".join(value)
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _check_revision(schedule: ScheduleRecord | None, expected: int) -> None:
+    if (0 if schedule is None else schedule.revision) != expected:
+        raise Refused(Code.CONFLICT, "the schedule has changed since this was decided")
+
+
+def _with_run(state: ClusterState, run: RunRecord) -> ClusterState:
+    others = (one for one in state.runs.get(run.uuid, ()) if one.schedule != run.schedule)
+    runs = tuple(sorted((*others, run), key=lambda one: one.schedule))
+    return replace(state, runs=state.runs.insert(run.uuid, runs))
+
+
+def _forgetting(
+    state: ClusterState, schedule: str, *, but: Callable[[VmRecord], bool]
+) -> ClusterState:
+    table = state.runs
+    for uuid, runs in state.runs.items():
+        left = tuple(run for run in runs if run.schedule != schedule)
+        if len(left) < len(runs) and not but(state.vms[uuid]):
+            table = table.insert(uuid, left) if left else table.remove(uuid)
+    return replace(state, runs=table)

@@ -1,0 +1,82 @@
+---
+# Make a VM of a backup, and start it:
+#   ansible-playbook blixard.core.restore -e restore_vm=web1
+#   ansible-playbook blixard.core.restore -e restore_vm=web1 -e restore_new_name=web1-check
+# A VM that has the name is left as it is. With -e restore_replace=true it is stopped and gets the disks of the
+# backup, each time, once that is known to be whole.
+- name: Restore a VM
+  hosts: localhost
+  gather_facts: false
+  vars:
+    ansible_python_interpreter: "{{ ansible_playbook_python }}"
+    restore_backup: "" # its id; by default the newest
+    restore_store: "" # where there are several
+    restore_node: "" # the node that opens the store, where nodes do not share it
+    restore_new_name: ""
+    restore_replace: false
+    restore_keep_identity: false # the UUID and the addresses of a VM that is gone
+    restore_start: true
+    restored_name: "{{ restore_new_name or restore_vm }}"
+  module_defaults:
+    group/blixard.core.all:
+      caller: "{{ blixard_job | default(omit) }}"
+  tasks:
+    - name: Look for its backups
+      blixard.core.blixard_backup_info:
+        name: "{{ restore_vm }}"
+        store: "{{ restore_store }}"
+        node: "{{ restore_node }}"
+      register: found
+
+    - name: Stop if there is none
+      ansible.builtin.fail:
+        msg: The store has no backup of a VM '{{ restore_vm }}'. blixard vm backup list shows what it has.
+      when: not restore_vm or found.backups | length == 0
+
+    - name: Choose the backup
+      ansible.builtin.set_fact:
+        restored_id: "{{ restore_backup or found.backups[-1].id }}"
+
+    - name: Look for a VM that it replaces
+      blixard.core.blixard_vm_info:
+        name: "{{ restored_name }}"
+      register: there
+
+    - name: Make way for it
+      when: restore_replace | bool and there.vms | length > 0
+      block:
+        - name: Verify the backup while the VM still runs
+          blixard.core.blixard_backup:
+            name: "{{ restore_vm }}"
+            backup: "{{ restored_id }}"
+            store: "{{ restore_store }}"
+            node: "{{ restore_node }}"
+            state: verified
+
+        - name: Stop the VM
+          blixard.core.blixard_vm:
+            name: "{{ restored_name }}"
+            state: stopped
+
+    - name: Restore it
+      blixard.core.blixard_backup:
+        name: "{{ restore_vm }}"
+        backup: "{{ restored_id }}"
+        store: "{{ restore_store }}"
+        node: "{{ restore_node }}"
+        state: restored
+        new_name: "{{ restore_new_name }}"
+        replace: "{{ restore_replace }}"
+        keep_identity: "{{ restore_keep_identity }}"
+        start: "{{ restore_start }}"
+      register: restored
+
+    - name: Save the VM for who comes next
+      ansible.builtin.set_stats:
+        data:
+          blixard_vm: "{{ restored.vm }}"
+        aggregate: false
+
+    - name: Say what was done
+      ansible.builtin.debug:
+        msg: "{{ restored.msg }}{{ '' if restored is changed else '; see restore_replace and restore_new_name' }}"

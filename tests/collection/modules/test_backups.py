@@ -1,0 +1,101 @@
+"""The modules for backups and schedules, and the command for schedules, with a real daemon."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from blixard.cli.main import main
+from tests.collection.modules.conftest import SMALL, Task, names
+from tests.support.daemon import DaemonProcess
+
+
+@pytest.fixture
+def backup(task: Task) -> Task:
+    """The module, with a store that is empty."""
+    run = partial(task, "backup")
+    run(state="initialized")
+    run(state="absent", backup=[one["id"] for one in task("backup_info")["backups"]])
+    return run
+
+
+def test_backups_are_taken_once_verified_and_deleted(task: Task, backup: Task) -> None:
+    assert not any(backup(state="initialized", check=on)["changed"] for on in (True, False))
+    assert "no backup" in backup(state="verified", all=True, fails=True)["msg"]
+    for name, tier in (("web1", "web"), ("web2", "web"), ("db1", "db")):
+        task("vm", name=name, labels={"tier": tier}, **SMALL)
+    first = backup(name="web1")["backups"]
+    planned = backup(labels={"tier": "web"}, max_age="1h", check=True)
+    assert planned["diff"]["after"] == f"web1: {first[0]['id']}\nweb2: a new one\n"
+    assert task("backup_info")["backups"] == first
+    assert backup(labels={"tier": "web"}, max_age="1h")["taken"] == planned["taken"] == ["web2"]
+    assert backup(all=True, max_age="1h")["taken"] == ["db1"]
+    assert not backup(all=True, max_age="1h")["changed"]
+    assert backup(name="web1", max_age="0")["changed"]
+    assert backup(name="web1", state="verified")["msg"] == "2 backups whole"
+
+    task("vm", name="db1", state="absent")
+    task("vm", name="db1", **SMALL)
+    assert backup(all=True, max_age="1h")["taken"] == ["db1"], "it is another VM"
+
+    delete = partial(backup, state="absent", backup=[first[0]["id"]])
+    assert [delete(check=on)["changed"] for on in (True, False, True, False)] == [1, 1, 0, 0]
+    failed = backup(all=True, store="tape", fails=True)
+    assert set(failed["failures"]) == {"web1", "web2", "db1"}
+    assert "has no effect" in delete(max_age="30d", fails=True)["msg"]
+    assert "which VMs" in backup(name="", fails=True)["msg"]
+    assert backup(name="later", check=True)["changed"]
+
+
+def test_a_vm_is_restored_once_unless_it_is_replaced(task: Task, backup: Task) -> None:
+    uuid = task("vm", name="web1", state="started", **SMALL)["vm"]["uuid"]
+    taken = backup(name="web1")["backups"][0]["id"]
+    restore = partial(backup, name="web1", state="restored")
+    assert not restore()["changed"]
+    assert restore(new_name="web2", check=True)["restored"] == taken
+    assert names(task) == ["web1"]
+    assert [restore(new_name="web2")["changed"] for _ in range(2)] == [True, False]
+    assert "takes it that a task before" in restore(replace=True, check=True)["warnings"][0]
+    restore(replace=True, fails=True)
+    task("vm", name="web1", state="stopped", labels={"since": "then"})
+    vm = restore(replace=True, start=True)["vm"]
+    assert (vm["uuid"], vm["spec"]["labels"], vm["status"]["state"]) == (uuid, {}, "running")
+
+
+@pytest.mark.usefixtures("backup")
+def test_a_schedule_is_declared(task: Task) -> None:
+    schedule = partial(task, "backup_schedule", name="nightly")
+    wanted = {"all": True, "at": ["9pm"], "weekdays": ["Sunday"], "keep": {"daily": 7}}
+    assert schedule(state="pruned", check=True)["changed"]
+    planned = schedule(check=True, **wanted)
+    assert schedule(**wanted)["diff"] == planned["diff"]
+    assert 'at: ["21:00"]' in planned["diff"]["after"]
+    assert not schedule(**wanted)["changed"] and not schedule()["changed"]
+    assert schedule(paused=True)["schedule"]["spec"]["keep"]["daily"] == 7
+    assert not schedule(state="pruned")["changed"]
+    assert schedule(at=[870], fails=True)["msg"].startswith("at: 870 is a number")
+    assert schedule(every="30s", fails=True)["msg"].startswith("every: 30 seconds")
+    assert task("backup_info", include=["stores", "schedules"])["msg"] == "1 store, 1 schedule"
+    gone = [schedule(state="absent", check=on)["changed"] for on in (True, False, False)]
+    assert gone == [True, True, False]
+
+
+@pytest.mark.usefixtures("backup")
+def test_the_command(task: Task, daemon: DaemonProcess, capfd: pytest.CaptureFixture[str]) -> None:
+    def run(words: str, code: int = 0) -> str:
+        arguments = ["--endpoint", daemon.endpoint, "vm", "backup", "schedule", *words.split()]
+        assert main(arguments) == code
+        return " ".join("".join(capfd.readouterr()).split())
+
+    task("vm", name="web1", **SMALL)
+    said = run("set n --vm web1,web2 --at 9pm --weekdays weekend --keep-daily 7 --pause")
+    assert "there is no VM web2 yet" in said and "when sat,sun 21:00 UTC" in said
+    assert "keeps last 2, daily 7" in run("set n --keep-last 2")
+    assert "is as it was" in run("set n --keep-last 2")
+    assert "when every 90m" in run("set n --every 1.5h --dry-run")
+    assert "21:00 UTC paused 1 paused, 1 missing" in run("list")
+    assert "web2 - missing" in run("show n")
+    assert "0 of 0 backups would be removed" in run("prune n --dry-run")
+    assert "its backups stay" in run("delete n --yes")
+    assert "blixard vm backup schedule list" in run("show n", 1)
