@@ -1,6 +1,8 @@
 """One image from one node to another over loopback, verified and on disk; beside rsync and scp.
 
 - ours: two daemons with their movers, mutual TLS, every chunk and the whole file checked, synced;
+- later: the same for each node after that one, which has confirmed the manifest: chunks are
+  checked, and the whole is not hashed again;
 - theirs: ``rsync --whole-file`` from a daemon without encryption, and ``scp``, each with ``sync``.
 
 All take turns on the same file of random bytes, at the priority that movers have: else other work
@@ -19,10 +21,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from bench.copies import Copied, copied, rsync, scp, versions
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
+from blixard.images import manifests
+from blixard.images.layout import Layout
 from blixard.images.mover.__main__ import NICENESS
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError
@@ -32,7 +38,7 @@ from tests.support.cluster import Cluster
 from tests.support.daemon import DaemonFailed, scratch_directory
 
 MIB, GB = 2**20, 10**9
-OURS, RSYNC, SCP = "ours", "rsync", "scp"
+OURS, LATER, RSYNC, SCP = "ours", "later", "rsync", "scp"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -63,11 +69,12 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results=results,
         targets=tuple(
             Target(
-                what=f"one image to one node, verified and on disk: times the rate of {what}",
-                value=seconds[way] / seconds[OURS],
+                what=f"one image to {whom}, verified and on disk: times the rate of {what}",
+                value=seconds[way] / seconds[ours],
                 op=">=",
                 target=target,
             )
+            for ours, whom in ((OURS, "one node"), (LATER, "a later node"))
             for way, what, target in (
                 (RSYNC, "rsync -W without encryption", 1.0),
                 (SCP, "scp", 3.0),
@@ -84,13 +91,14 @@ async def _measure(
     root: Path, mebibytes: int, runs: int, progress: Progress
 ) -> dict[str, list[Copied]]:
     source, target = root / "source.raw", root / "copy.raw"
-    measured: dict[str, list[Copied]] = {OURS: [], RSYNC: [], SCP: []}
+    measured: dict[str, list[Copied]] = {OURS: [], LATER: [], RSYNC: [], SCP: []}
     async with two_nodes(root, source, mebibytes) as (cluster, order):
         loop = asyncio.get_running_loop()
         # Programs that a thread starts have its priority.
         politely = ThreadPoolExecutor(1, initializer=os.nice, initargs=(NICENESS,))
         for number in range(runs):
             measured[OURS].append(await fetched(cluster, order))
+            measured[LATER].append(await fetched(cluster, replace(order, is_confirmed=True)))
             for way, server in ((RSYNC, rsync), (SCP, scp)):
                 copy = loop.run_in_executor(politely, copied, server(root), source, target)
                 measured[way].append(await copy)
@@ -124,10 +132,11 @@ async def two_nodes(
             *_, last = [step async for step in client.share_image(str(source), "bench", "1")]
         assert last.image is not None
         sha256, size = last.image.sha256, mebibytes * MIB
-        yield (
-            cluster,
-            FetchOrder(sha256=sha256, size_bytes=size, holders=("n1",), others=("n2",)),
+        digest = manifests.digest_of(Layout(cluster.daemons["n1"].data_dir / "images"), sha256)
+        order = FetchOrder(
+            sha256=sha256, size_bytes=size, manifest_digest=digest, holders=("n1",), others=("n2",)
         )
+        yield cluster, order
 
 
 async def fetched(cluster: Cluster, order: FetchOrder) -> Copied:
@@ -138,8 +147,8 @@ async def fetched(cluster: Cluster, order: FetchOrder) -> Copied:
     seconds = time.perf_counter() - begun
     cpu_seconds = sum(usage(pid).cpu_seconds for pid in pids) - before
     assert [one.carrier for one in last.sources] == [Carrier.LANE]
-    store = cluster.daemons["n2"].data_dir / "images"
-    (store / "sha256" / order.sha256[:2] / order.sha256).unlink()
-    (store / "manifests" / order.sha256).unlink()
+    store = Layout(cluster.daemons["n2"].data_dir / "images")
+    store.image(order.sha256).unlink()
+    manifests.remove(store, order.sha256)
     await asyncio.to_thread(os.sync)
     return Copied(seconds, cpu_seconds)

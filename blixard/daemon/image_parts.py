@@ -7,6 +7,7 @@ from pathlib import Path
 
 from blixard.config.settings import Settings
 from blixard.images.examine import Examiner
+from blixard.images.manifest import Kind
 from blixard.images.remote.addresses import parse_networks
 from blixard.images.remote.fetch import Fetcher, Limits
 from blixard.images.remote.ssh import SftpAccess
@@ -19,13 +20,14 @@ MIB = 1024**2
 GIB = 1024**3
 
 
-def make_store(settings: Settings) -> ImageStore:
-    """The store, not yet open."""
+def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
+    """The store, not yet open. `level` gives the feature level that the cluster has by now."""
     return ImageStore(
         Path(settings.p2p.image_cache_dir),
         max_bytes=settings.p2p.max_cache_size_gb * GIB,
         max_virtual_size_bytes=settings.images.max_virtual_size_gb * GIB,
         examine=Examiner(image_sandbox()),
+        manifest_kind=lambda: Kind.at_level(level()),
     )
 
 

@@ -162,7 +162,7 @@ class Node:
             propose=self._propose,
             on_failure=on_failure,
         )
-        self.images = make_store(settings)
+        self.images = make_store(settings, lambda: self._machine.state.level)
         self.fetcher = make_fetcher(settings, self.images)
         self.image_mover: ImageMover = NoImages()
         self.tunnels: Tunnels = NoTunnels()

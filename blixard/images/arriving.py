@@ -4,6 +4,9 @@ What `close` leaves behind is gone on with by the next `arrive`. After an end in
 the file says which chunks are there; it is written after their bytes are durable. After any other
 end there is no map, and all that the file holds is hashed again: so nothing that arrived is lost
 when the process is killed, and nothing is believed after a loss of power.
+
+The whole is hashed too, unless the manifest is confirmed and this process has written all that is
+in the file: decision 66.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from pathlib import Path
 from blixard.images import resuming
 from blixard.images.bitmap import Bitmap
 from blixard.images.cloning import clone_range
+from blixard.images.extents import next_data
 from blixard.images.failures import free_bytes, no_space, storage_errors
 from blixard.images.holes import data_runs, write_all
 from blixard.images.layout import Layout
@@ -24,6 +28,7 @@ from blixard.images.manifest import Manifest
 from blixard.images.prefix import PrefixHash
 from blixard.images.publishing import publish
 from blixard.images.stored import StoredImage, describe
+from blixard.images.writeback import Writeback
 from blixard.model.errors import BlixardError, Code, invalid
 
 
@@ -38,9 +43,13 @@ class Arriving:
     `close` or `discard` at the end.
 
     `reused_bytes` were on this node already, within other images.
+
+    :param hashes_whole: False where chunks that match the manifest prove the image.
     """
 
-    def __init__(self, layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
+    def __init__(
+        self, layout: Layout, manifest: Manifest, fd: int, done: Bitmap, *, hashes_whole: bool
+    ) -> None:
         self.manifest = manifest
         self.reused_bytes = 0
         self._layout = layout
@@ -48,7 +57,8 @@ class Arriving:
         self._fd = fd
         self._lock = threading.Lock()
         self._done = done
-        self._hash = PrefixHash(fd, manifest, self.has)
+        self._hash = PrefixHash(fd, manifest, self.has) if hashes_whole else None
+        self._writeback = Writeback(fd)
         self._published = False
         self._clones = True  # until the file system refused once
 
@@ -56,6 +66,10 @@ class Arriving:
         """The chunks that are to be had from others."""
         with self._lock:
             return Bitmap.full(self.manifest.count) - self._done
+
+    def missing_bytes(self) -> int:
+        """How long they are together."""
+        return sum(self.manifest.length_of(start, stop) for start, stop in self.missing().runs())
 
     def has(self, index: int) -> bool:
         """Whether a chunk is here: what may be read from the file and given to others."""
@@ -117,12 +131,12 @@ class Arriving:
 
         :raises BlixardError: RESOURCE_EXHAUSTED when it has not.
         """
-        needed, free = sum(map(self.manifest.length, self.missing())), free_bytes(self._layout.root)
+        needed, free = self.missing_bytes(), free_bytes(self._layout.root)
         if needed > free:
             raise no_space(self._layout.root, needed, free)
 
     def finish(self) -> StoredImage:
-        """Hash the whole, make it durable, and publish it: the image then.
+        """Hash the whole where that is needed, make it durable, and publish it: the image then.
 
         :raises BlixardError: FAILED_PRECONDITION when chunks are missing, also when the disk
             turned out to have lost some: they are `missing` again. INVALID_ARGUMENT, field
@@ -132,7 +146,7 @@ class Arriving:
         if missing := self.missing().count():
             raise BlixardError(Code.FAILED_PRECONDITION, f"{missing} chunks are missing")
         with storage_errors(self._layout.root, "store an image"):
-            if self._hash.hexdigest() != manifest.sha256:
+            if self._hash is not None and self._hash.hexdigest() != manifest.sha256:
                 raise self._contradiction()
             fcntl.flock(self._fd, fcntl.LOCK_SH)  # whoever wants to `hold` it need not wait
             image = publish(
@@ -145,7 +159,7 @@ class Arriving:
 
     def close(self) -> None:
         """Close the file; what has arrived is kept and found by the next `arrive`."""
-        self._hash.close()
+        self._end_threads()
         try:
             if not self._published:
                 with storage_errors(self._layout.root, "keep what arrived of an image"):
@@ -155,7 +169,7 @@ class Arriving:
 
     def discard(self) -> None:
         """Close the file, and remove what arrived."""
-        self._hash.close()
+        self._end_threads()
         try:
             if not self._published:
                 with storage_errors(self._layout.root, "remove what arrived of an image"):
@@ -163,11 +177,18 @@ class Arriving:
         finally:
             os.close(self._fd)
 
+    def _end_threads(self) -> None:
+        self._writeback.close()
+        if self._hash is not None:
+            self._hash.close()
+
     def _add(self, chunks: Sequence[int]) -> None:
         with self._lock:
             for index in chunks:
                 self._done.add(index)
-        self._hash.added(chunks)
+        self._writeback.wrote(len(chunks) * self.manifest.chunk_bytes)
+        if self._hash is not None:
+            self._hash.added(chunks)
 
     def _contradiction(self) -> BlixardError:
         """Why the whole has another hash although every chunk had its own."""
@@ -184,6 +205,7 @@ class Arriving:
         with self._lock:
             for index in lost:
                 self._done.discard(index)
+        assert self._hash is not None
         self._hash.close()
         self._hash = PrefixHash(self._fd, manifest, self.has)
         return BlixardError(
@@ -193,25 +215,28 @@ class Arriving:
         )
 
 
-def arrive(root: Path, manifest: Manifest) -> Arriving:
+def arrive(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> Arriving:
     """Begin to take an image in, or go on where it was interrupted.
 
     Takes as long as hashing what is there, where that was not left in order.
 
     :param root: the directory of the image store.
+    :param is_confirmed: see `FetchOrder`.
     :raises BlixardError: CONFLICT when it is arriving already; RESOURCE_EXHAUSTED; INTERNAL.
     """
     layout = Layout(root)
     with storage_errors(root, "begin to take in an image", needed_bytes=manifest.size_bytes):
         fd = resuming.open_locked(layout, manifest)
         try:
+            # What lay on the disk meanwhile may have changed there, also where holes should be.
+            is_empty = next_data(fd, 0, manifest.size_bytes) == manifest.size_bytes
             done = resuming.recover(layout, manifest, fd)
-            for index in range(manifest.count):
-                if manifest.is_zero(index):
-                    done.add(index)
+            hashes_whole = not (is_confirmed and is_empty and not done)
+            for index in manifest.zeros():
+                done.add(index)
             missing = manifest.count - done.count()
             resuming.make_room(layout, missing * manifest.chunk_bytes)
-            return Arriving(layout, manifest, fd, done)
+            return Arriving(layout, manifest, fd, done, hashes_whole=hashes_whole)
         except BaseException:
             os.close(fd)
             raise

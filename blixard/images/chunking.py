@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
-
-from blixard.images.manifest import CHUNK_BYTES, Manifest, chunk_digest, zero_digest
+from blixard.images.manifest import CHUNK_BYTES, HASHES, Kind, Manifest, chunk_digest, zero_digest
 
 
 class Chunker:
@@ -13,11 +11,12 @@ class Chunker:
     Whole chunks of zeros that are known as such cost nothing.
     """
 
-    def __init__(self, chunk_bytes: int = CHUNK_BYTES) -> None:
+    def __init__(self, chunk_bytes: int = CHUNK_BYTES, kind: Kind = Kind.SHA256) -> None:
+        self._kind = kind
         self._chunk_bytes = chunk_bytes
         self._digests = bytearray()
         self._size = 0
-        self._begun = hashlib.sha256()  # of the chunk that is not yet whole
+        self._begun = HASHES[kind]()  # of the chunk that is not yet whole
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
         """Take in the next bytes."""
@@ -26,7 +25,7 @@ class Chunker:
             room = self._chunk_bytes - self._size % self._chunk_bytes
             part = rest[:room]
             if len(part) == self._chunk_bytes:
-                self._digests += chunk_digest(part)
+                self._digests += chunk_digest(part, self._kind)
             else:
                 self._begun.update(part)
                 if len(part) == room:
@@ -39,7 +38,7 @@ class Chunker:
         head = min(length, -self._size % self._chunk_bytes)
         self.feed(bytes(head))
         whole, tail = divmod(length - head, self._chunk_bytes)
-        self._digests += zero_digest(self._chunk_bytes) * whole
+        self._digests += zero_digest(self._chunk_bytes, self._kind) * whole
         self._size += whole * self._chunk_bytes
         self.feed(bytes(tail))
 
@@ -52,8 +51,9 @@ class Chunker:
             size_bytes=self._size,
             chunk_bytes=self._chunk_bytes,
             digests=bytes(self._digests),
+            kind=self._kind,
         )
 
     def _end_chunk(self) -> None:
         self._digests += self._begun.digest()
-        self._begun = hashlib.sha256()
+        self._begun = HASHES[self._kind]()

@@ -19,7 +19,7 @@ from functools import partial
 
 from blixard.images.chunking import Chunker
 from blixard.images.holes import BLOCK_BYTES, data_runs, write_all
-from blixard.images.manifest import Manifest
+from blixard.images.manifest import Kind, Manifest
 
 BUFFER_BYTES = 1 << 20
 _BUFFERS = 3  # one being filled, one being hashed, one waiting
@@ -37,14 +37,15 @@ class Importer:
     makes one calls `close`, on every path.
 
     :param fd: an empty file open for writing; it stays the caller's.
+    :param kind: of the manifest.
     """
 
-    def __init__(self, fd: int, *, with_sha512: bool = False) -> None:
+    def __init__(self, fd: int, *, with_sha512: bool = False, kind: Kind = Kind.SHA256) -> None:
         self._fd = fd
         self._sha256 = hashlib.sha256()
         self._wholes = [self._sha256, *([hashlib.sha512()] if with_sha512 else [])]
         self._manifest: Manifest | None = None
-        self._chunker = Chunker()
+        self._chunker = Chunker(kind=kind)
         self._hashers = [
             ThreadPoolExecutor(max_workers=1, thread_name_prefix=f"image-{what}")
             for what in (*(whole.name for whole in self._wholes), "chunks")

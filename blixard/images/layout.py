@@ -8,7 +8,7 @@
           abcd...              0444   an image; its name is the SHA-256 of its content
       partial/                 0700   imports under way
       arriving/                0700   from other nodes and interrupted imports, to be gone on with
-      manifests/               0700   the digests of each image's chunks
+      manifests/               0700   the digests of each image's chunks: abcd..., abcd....blake3
       damaged/                 0700   an empty file for each image whose content is another now
       verified/                0700   an empty file for each image, as old as its last verification
 
@@ -22,6 +22,7 @@ import os
 import re
 from pathlib import Path
 
+from blixard.images.manifest import Kind
 from blixard.model.errors import invalid
 
 _SHA256 = re.compile(r"[0-9a-f]{64}", re.ASCII)
@@ -61,12 +62,13 @@ class Layout:
         name = check_sha256(sha256)
         return self.images / name[:2] / name
 
-    def manifest(self, sha256: str) -> Path:
+    def manifest(self, sha256: str, kind: Kind = Kind.SHA256) -> Path:
         """The path of an image's manifest, whether it is there or not.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
         """
-        return self.manifests / check_sha256(sha256)
+        name = check_sha256(sha256)
+        return self.manifests / (name if kind is Kind.SHA256 else f"{name}.{kind}")
 
     def damage_mark(self, sha256: str) -> Path:
         """What exists while an image is known to be damaged.

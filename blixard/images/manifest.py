@@ -3,46 +3,103 @@
 A chunk is the unit that is verified, an aligned part of the file of `chunk_bytes`; the last one may
 be shorter. The manifest's own digest is replicated with the image's record, so whoever sends a
 manifest needs no trust either.
+
+There are two kinds, named after the hash of their chunks. A manifest's own digest is by the same
+hash, and tells the kind.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable, Iterator
+from enum import StrEnum
 from functools import cache, cached_property
+from typing import Protocol
 
 import msgspec
+from blake3 import blake3
 
 from blixard.images.packing import packed, unpacked
 from blixard.lanes.ports import MAX_BODY_BYTES
+from blixard.model.command import WITNESSES_LEVEL
 from blixard.model.errors import invalid
 
 CHUNK_BYTES = 64 << 10
 DIGEST_BYTES = 32
 
 
-def chunk_digest(data: bytes | bytearray | memoryview) -> bytes:
+class Kind(StrEnum):
+    """The hash of a manifest's chunks."""
+
+    SHA256 = "sha256"
+    BLAKE3 = "blake3"
+
+    @classmethod
+    def of(cls, digest: str) -> Kind:
+        """That of the manifest which has this digest."""
+        return cls.BLAKE3 if digest.startswith(f"{cls.BLAKE3}:") else cls.SHA256
+
+    @classmethod
+    def at_level(cls, level: int) -> Kind:
+        """The fastest that all members of a cluster know, by its feature level."""
+        return cls.BLAKE3 if level >= WITNESSES_LEVEL else cls.SHA256
+
+    def spelled(self, digest: bytes) -> str:
+        """A manifest's own digest as records have it: hex digits, after ``blake3:`` if it is."""
+        return digest.hex() if self is Kind.SHA256 else f"{self}:{digest.hex()}"
+
+
+class Hash(Protocol):
+    """What hashlib's and blake3's have in common."""
+
+    def update(self, data: memoryview, /) -> object:
+        """Take in more."""
+
+    def digest(self) -> bytes:
+        """`DIGEST_BYTES` for what was taken in."""
+
+
+HASHES: dict[Kind, Callable[..., Hash]] = {Kind.SHA256: hashlib.sha256, Kind.BLAKE3: blake3}
+
+
+def chunk_digest(data: bytes | bytearray | memoryview, kind: Kind = Kind.SHA256) -> bytes:
     """The digest that manifests have of a chunk: `DIGEST_BYTES` long."""
-    return hashlib.sha256(data).digest()
+    return HASHES[kind](data).digest()
 
 
 @cache
-def zero_digest(length: int) -> bytes:
+def zero_digest(length: int, kind: Kind = Kind.SHA256) -> bytes:
     """The digest of a chunk of ``length`` zeros."""
-    return chunk_digest(bytes(length))
+    return chunk_digest(bytes(length), kind)
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+def digest_at_level(digest: str, level: int) -> str:
+    """A manifest's digest where all members of a cluster know its kind, else ''.
+
+    A host may bring a store along from a cluster that was newer than the one that it joins.
+    """
+    return digest if Kind.of(digest) in {Kind.SHA256, Kind.at_level(level)} else ""
+
+
+def digest_bytes(digest: str) -> bytes:
+    """The `DIGEST_BYTES` that a manifest's own digest spells."""
+    return bytes.fromhex(digest.rpartition(":")[2])
+
+
+class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaults=True):
     """The chunks of one image.
 
     :param sha256: of the whole content, 64 lowercase hex digits.
     :param digests: those of all chunks in order, `DIGEST_BYTES` each; a chunk of zeros has the
         digest of its zeros, as any other.
+    :param kind: left out of the bytes for SHA-256, whose manifests are older than this field.
     """
 
     sha256: str
     size_bytes: int
     chunk_bytes: int
     digests: bytes
+    kind: Kind = Kind.SHA256
 
     @property
     def count(self) -> int:
@@ -51,12 +108,21 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def digest(self) -> str:
-        """The manifest's own SHA-256, 64 lowercase hex digits."""
-        return hashlib.sha256(encode(self)).hexdigest()
+        """The manifest's own; see `Kind.spelled`."""
+        return self.kind.spelled(chunk_digest(encode(self), self.kind))
+
+    @cached_property
+    def packed(self) -> bytes:
+        """See `pack`."""
+        return pack(self)
 
     def length(self, index: int) -> int:
         """The bytes of chunk `index`."""
         return min(self.chunk_bytes, self.size_bytes - index * self.chunk_bytes)
+
+    def length_of(self, start: int, stop: int) -> int:
+        """The bytes of the chunks from `start` to before `stop`."""
+        return min(stop * self.chunk_bytes, self.size_bytes) - start * self.chunk_bytes
 
     def digest_of(self, index: int) -> bytes:
         """The digest of chunk `index`."""
@@ -64,11 +130,24 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     def is_zero(self, index: int) -> bool:
         """Whether chunk `index` is all zeros: nobody needs to send it."""
-        return self.digest_of(index) == zero_digest(self.length(index))
+        return self.digest_of(index) == zero_digest(self.length(index), self.kind)
+
+    def zeros(self) -> Iterator[int]:
+        """The chunks that are all zeros, in order."""
+        zero, last = zero_digest(self.chunk_bytes, self.kind), self.count - 1
+        at = 0
+        while (at := self.digests.find(zero, at, last * DIGEST_BYTES)) >= 0:
+            index, off = divmod(at, DIGEST_BYTES)
+            if not off:
+                yield index
+            at = (index + 1) * DIGEST_BYTES
+        if last >= 0 and self.is_zero(last):  # which may be shorter
+            yield last
 
     def matches(self, index: int, data: bytes | bytearray | memoryview) -> bool:
         """Whether `data` is chunk `index`: the only door for bytes from elsewhere."""
-        return len(data) == self.length(index) and chunk_digest(data) == self.digest_of(index)
+        is_as_long = len(data) == self.length(index)
+        return is_as_long and chunk_digest(data, self.kind) == self.digest_of(index)
 
 
 def encode(manifest: Manifest) -> bytes:
@@ -79,16 +158,19 @@ def encode(manifest: Manifest) -> bytes:
 def decode(data: bytes, digest: str) -> Manifest:
     """The manifest that `data` is, which somebody else sent.
 
-    :param digest: what its SHA-256 must be.
+    :param digest: what its own digest must be.
     :raises BlixardError: INVALID_ARGUMENT, field ``manifest``, when it is another one or makes no
         sense.
     """
-    if (actual := hashlib.sha256(data).hexdigest()) != digest:
+    kind = Kind.of(digest)
+    if (actual := kind.spelled(chunk_digest(data, kind))) != digest:
         raise invalid("manifest", f"its digest is {actual}, not {digest}")
     try:
         manifest = msgspec.msgpack.decode(data, type=Manifest)
     except msgspec.MsgspecError as error:
         raise invalid("manifest", f"it does not parse: {error}") from error
+    if manifest.kind is not kind:
+        raise invalid("manifest", f"its digest is by {kind}, its chunks are by {manifest.kind}")
     chunk, size = manifest.chunk_bytes, manifest.size_bytes
     if not 4096 <= chunk <= MAX_BODY_BYTES or chunk & (chunk - 1) or size < 0:
         raise invalid(

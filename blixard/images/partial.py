@@ -17,6 +17,7 @@ from pathlib import Path
 from blixard.images.importing import Importer
 from blixard.images.keeping import Keeping, Kept
 from blixard.images.layout import IMAGE_MODE, Layout
+from blixard.images.manifest import Kind
 from blixard.images.publishing import publish
 from blixard.images.stored import StoredImage, describe
 from blixard.model.errors import BlixardError, Code
@@ -27,6 +28,7 @@ _SUFFIX = ".partial"
 class PartialFile:
     """An unpublished image file and its importer. Blocking; methods raise OSError.
 
+    :param kind: of its manifest.
     :param keeping: where it can be kept for a later import.
     :param kept: what is there, and is to be its beginning; else what is there goes.
     :raises BlixardError: see `not_kept`.
@@ -37,6 +39,7 @@ class PartialFile:
         layout: Layout,
         *,
         with_sha512: bool = False,
+        kind: Kind = Kind.SHA256,
         keeping: Keeping | None = None,
         kept: Kept | None = None,
     ) -> None:
@@ -51,7 +54,7 @@ class PartialFile:
             if keeping is not None:
                 keeping.drop()
             self.path, self._fd = _create_locked(layout.partial)
-        self.importer = Importer(self._fd, with_sha512=with_sha512)
+        self.importer = Importer(self._fd, with_sha512=with_sha512, kind=kind)
 
     @property
     def fd(self) -> int:

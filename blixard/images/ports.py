@@ -14,6 +14,8 @@ class FetchOrder(Value, frozen=True):
 
     :param holders: nodes that have all of it, by name.
     :param manifest_digest: as its record has it; '' asks the holders.
+    :param is_confirmed: two nodes have found that manifest to be the one of `sha256`. Then chunks
+        that match it are the image, and the whole need not be hashed.
     :param others: nodes that fetch it at the same time: they give what they have.
     :param near: those of `holders` and `others` to which the way is short. Where there are some,
         each part comes from afar only once, and they give it on.
@@ -24,6 +26,7 @@ class FetchOrder(Value, frozen=True):
     size_bytes: int
     holders: tuple[str, ...]
     manifest_digest: str = ""
+    is_confirmed: bool = False
     others: tuple[str, ...] = ()
     near: tuple[str, ...] = ()
     priority: Priority = Priority.PREFETCH

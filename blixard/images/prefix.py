@@ -8,12 +8,9 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from blixard.images.manifest import Manifest
-from blixard.images.writeback import start_writeback
 
 TOGETHER = 16
 """Chunks that are hashed in one go."""
-WRITTEN_TOGETHER = 128
-"""Chunks after which the disk begins to write them: else all of them would wait for the end."""
 
 
 class PrefixHash:
@@ -33,16 +30,12 @@ class PrefixHash:
         self._next = 0  # the first chunk that is not hashed
         self._buffer = bytearray(manifest.chunk_bytes)
         self._zeros = bytes(manifest.chunk_bytes)
-        self._came = 0
         self._closing = False
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="arriving-sha256")
         self._thread.submit(self._advance)
 
     def added(self, chunks: Sequence[int]) -> None:
         """Some chunks have come: go on if they were waited for. Never blocks."""
-        before, self._came = self._came, self._came + len(chunks)  # of two at a time one may
-        if before // WRITTEN_TOGETHER != self._came // WRITTEN_TOGETHER:  # not count: no matter
-            self._thread.submit(start_writeback, self._fd)
         # To wake the thread costs as much as hashing a chunk: it is done for some at a time. What
         # is left over is hashed at the end.
         if (chunks[-1] + 1) % TOGETHER == 0 and self._has(self._next):

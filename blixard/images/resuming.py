@@ -15,7 +15,7 @@ from blixard.images.bitmap import Bitmap
 from blixard.images.extents import data_extents
 from blixard.images.failures import free_bytes
 from blixard.images.layout import Layout, sync_directory
-from blixard.images.manifest import DIGEST_BYTES, Manifest
+from blixard.images.manifest import DIGEST_BYTES, Manifest, digest_bytes
 from blixard.model.errors import BlixardError, Code
 
 KEEP_SECONDS = 7 * 86400.0
@@ -84,7 +84,7 @@ def recover(layout: Layout, manifest: Manifest, fd: int) -> Bitmap:
     with suppress(FileNotFoundError, BlixardError):
         data = path.read_bytes()
         path.unlink()
-        if data[:DIGEST_BYTES].hex() == manifest.digest:
+        if data[:DIGEST_BYTES] == digest_bytes(manifest.digest):
             return Bitmap.decode(data[DIGEST_BYTES:], manifest.count)
     return _hashed_again(manifest, fd)
 
@@ -105,7 +105,7 @@ def keep(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
     os.fdatasync(fd)
     path, written = _map_path(layout, manifest.sha256), _new_map_path(layout, manifest.sha256)
     with written.open("wb") as file:
-        file.write(bytes.fromhex(manifest.digest) + done.encode())
+        file.write(digest_bytes(manifest.digest) + done.encode())
         file.flush()
         os.fdatasync(file.fileno())
     written.replace(path)

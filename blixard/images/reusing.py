@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,7 +12,11 @@ from blixard.images import manifests
 from blixard.images.arriving import Arriving
 from blixard.images.failures import storage_errors
 from blixard.images.layout import Layout
-from blixard.images.manifest import Manifest
+from blixard.images.manifest import Kind, Manifest, chunk_digest
+
+SAMPLES = 32
+"""Of an image with another kind of manifest, so many chunks at its beginning and as many all over
+it are read to see whether it has anything in common with what arrives."""
 
 
 def reuse(
@@ -25,28 +29,58 @@ def reuse(
     of it, so that its repair fetches the rest alone. Blocking; call it before chunks are fetched.
 
     :param root: the directory of the image store.
-    :param progress: called after each chunk, when `Arriving.reused_bytes` has grown; whatever it
-        raises ends the copying.
+    :param progress: called after each chunk that was read or copied; whatever it raises ends the
+        copying.
     :return: SHA-256s, those with most in common first: what is still missing may be like theirs.
     :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full.
     """
     layout, common = Layout(root), Counter[str]()
     with storage_errors(root, "look for what other images have"):
+        paths, kind = layout.find_images(), arriving.manifest.kind
+        if not paths:
+            return ()
         chunks = Chunks(arriving.manifest)
-        for path in layout.find_images():
-            source = manifests.load(layout, path.name)
+        for path in paths:
+            source = manifests.load(layout, path.name, (kind, *Kind))
             if source is None:
                 continue
             with suppress(FileNotFoundError):  # deleted meanwhile
                 fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
                 try:
-                    for index, there in chunks.found_in(source):
+                    if source.kind is kind:
+                        found = chunks.found_in(source)
+                    else:
+                        found = _read_for(chunks, source, fd, progress)
+                    for index, there in found:
                         common[path.name] += 1
                         if arriving.copy(index, fd, there * source.chunk_bytes):
                             progress()
                 finally:
                     os.close(fd)
     return tuple(sha256 for sha256, _ in common.most_common())
+
+
+def _read_for(
+    chunks: Chunks, source: Manifest, fd: int, progress: Callable[[], None]
+) -> Iterator[tuple[int, int]]:
+    """As `Chunks.found_in`, for an image whose digests are by another hash: it has to be read.
+
+    So it is read whole only where a sample shows that this is worth it.
+    """
+
+    def digests(indexes: Iterable[int]) -> Iterator[tuple[int, bytes]]:
+        for there in indexes:
+            progress()
+            try:
+                data = os.pread(fd, source.length(there), there * source.chunk_bytes)
+            except OSError:  # the disk no longer gives it
+                continue
+            yield there, chunk_digest(data, chunks.kind)
+
+    filled = [there for there in range(source.count) if not source.is_zero(there)]
+    sample = {*filled[:SAMPLES], *filled[:: max(1, len(filled) // SAMPLES)]}
+    if any(chunks.found_among(digests(sorted(sample)))):
+        yield from chunks.found_among(digests(filled))
 
 
 class Chunks:
@@ -56,31 +90,36 @@ class Chunks:
     """
 
     def __init__(self, manifest: Manifest) -> None:
+        self.kind = manifest.kind
         self._manifest = manifest
         self._first: dict[int, int] = {}  # the beginning of a digest: the last chunk that has it
         self._next: dict[int, int] = {}  # a chunk: the one before it that has the same
         for index in range(manifest.count):
             if not manifest.is_zero(index):
-                key = _key(manifest.digests, index)
+                key = _key(manifest.digest_of(index))
                 if key in self._first:
                     self._next[index] = self._first[key]
                 self._first[key] = index
 
     def found_in(self, source: Manifest) -> Iterator[tuple[int, int]]:
         """Those that another image has: each one's index, and one that it has there."""
+        return self.found_among(enumerate(map(source.digest_of, range(source.count))))
+
+    def found_among(self, digests: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, int]]:
+        """The same, given some chunks of that image: each one's index there, and its digest."""
         repeated = set[int]()
-        for there in range(source.count):
-            key = _key(source.digests, there)
+        for there, digest in digests:
+            key = _key(digest)
             index = self._first.get(key)
             if index in self._next:  # once is enough: else it takes the square of how often
                 if key in repeated:
                     continue
                 repeated.add(key)
             while index is not None:
-                if self._manifest.digest_of(index) == source.digest_of(there):
+                if self._manifest.digest_of(index) == digest:
                     yield index, there
                 index = self._next.get(index)
 
 
-def _key(digests: bytes, index: int) -> int:
-    return int.from_bytes(digests[index * 32 : index * 32 + 8], "little")
+def _key(digest: bytes) -> int:
+    return int.from_bytes(digest[:8], "little")

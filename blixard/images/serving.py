@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from blixard.images import manifests
 from blixard.images.bitmap import Bitmap
 from blixard.images.failures import storage_errors
 from blixard.images.layout import Layout
-from blixard.images.manifest import Manifest
+from blixard.images.manifest import Kind, Manifest
 from blixard.model.errors import BlixardError, Code
 
 
@@ -41,10 +42,10 @@ class Stored:
         os.close(self._fd)
 
 
-def open_stored(root: Path, sha256: str) -> Stored:
+def open_stored(root: Path, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) -> Stored:
     """Open an image to give it to others; it may be deleted meanwhile.
 
-    One that has no manifest yet gets it, which takes as long as reading it whole.
+    One that has no manifest of these kinds gets the first, which takes as long as reading it whole.
 
     :param root: the directory of the image store.
     :raises BlixardError: INVALID_ARGUMENT, field ``sha256``; NOT_FOUND; FAILED_PRECONDITION when
@@ -60,9 +61,9 @@ def open_stored(root: Path, sha256: str) -> Stored:
         try:
             if mark.exists():
                 raise BlixardError(Code.FAILED_PRECONDITION, f"image {sha256} is damaged")
-            manifest = manifests.load(layout, sha256)
+            manifest = manifests.load(layout, sha256, kinds)
             if manifest is None:
-                manifest = manifests.make(fd, sha256)
+                manifest = manifests.make(fd, sha256, kinds[0])
                 manifests.save(layout, manifest)
             return Stored(manifest, fd)
         except BaseException:

@@ -27,6 +27,7 @@ from blixard.images.formats import MAX_VIRTUAL_SIZE_BYTES, parse_declared_format
 from blixard.images.holding import Holds
 from blixard.images.keeping import Keeping, Kept
 from blixard.images.layout import Layout, check_sha256, set_mark, sync_directory
+from blixard.images.manifest import Kind
 from blixard.images.partial import PartialFile, remove_stale
 from blixard.images.preparing import Preparer, form_of
 from blixard.images.published import Published, check_hashes, hashed
@@ -48,6 +49,7 @@ class ImageStore:
     :param max_virtual_size_bytes: the largest disk that an image taken in may describe.
     :param examine: looks into a qcow2 image by its descriptor before it is stored, and raises
         BlixardError to refuse it; or None to be content with its header.
+    :param manifest_kind: says which kind of manifest an image gets that is imported now.
     """
 
     def __init__(
@@ -57,7 +59,9 @@ class ImageStore:
         max_bytes: int | None = None,
         max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
         examine: Examine | None = None,
+        manifest_kind: Callable[[], Kind] = lambda: Kind.SHA256,
     ) -> None:
+        self._manifest_kind = manifest_kind
         self.root = root
         self._examine = examine
         self._max_virtual_size_bytes = max_virtual_size_bytes
@@ -312,10 +316,15 @@ class ImageStore:
     ) -> Upload:
         how = published or Published()
         keeping = Keeping(self._layout, how.keep_as) if how.keep_as else None
+        kind = self._manifest_kind()
         with storage_errors(self.root, "create a file", needed_bytes=size):
             partial = await in_thread(
                 lambda: PartialFile(
-                    self._layout, with_sha512=bool(how.sha512), keeping=keeping, kept=how.kept
+                    self._layout,
+                    with_sha512=bool(how.sha512),
+                    kind=kind,
+                    keeping=keeping,
+                    kept=how.kept,
                 ),
                 undo=PartialFile.discard,
             )

@@ -90,6 +90,9 @@ CLONING_LEVEL = 11
 """The command level from which VMs are cloned while they run, from snapshots, and with volumes."""
 FORWARDS_LEVEL = 11
 """The command level from which ports of a host are forwarded to interfaces on network nat."""
+WITNESSES_LEVEL = 12
+"""The command level from which manifests may be by BLAKE3, and an image's record says which nodes
+have found its manifest to be true."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):

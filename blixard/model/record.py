@@ -270,7 +270,8 @@ class ImageRecord(Value, frozen=True):
     there is none, so that states without damage keep the bytes that they had. `manifest` is the
     digest of its manifest, UNSET until a holder has said it, and never to change; `placing` says
     where it is to be, UNSET where nobody asked for anything. `source` is UNSET where the image is
-    the file that was imported, and no other hash of it is known.
+    the file that was imported, and no other hash of it is known. `witnesses` are the first nodes
+    that said of their own copy that `manifest` is its manifest: see `state.witnesses`.
     """
 
     name: str
@@ -287,6 +288,8 @@ class ImageRecord(Value, frozen=True):
     manifest: str | UnsetType = UNSET
     placing: Placing | UnsetType = UNSET
     source: SourceFile | UnsetType = UNSET
+    # The 15th field: with one more, MessagePack would begin every record with another byte.
+    witnesses: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def owner(self) -> str:

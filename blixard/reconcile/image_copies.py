@@ -187,7 +187,12 @@ class ImageCopies:
             raise BlixardError(Code.UNAVAILABLE, "the cluster cannot decide now") from error
 
     async def _fetch(self, order: FetchOrder, told: Told) -> None:
-        _log.info("fetches an image", sha256=order.sha256, holders=order.holders)
+        _log.info(
+            "fetches an image",
+            sha256=order.sha256,
+            holders=order.holders,
+            confirmed=order.is_confirmed,
+        )
         try:
             async with aclosing(self._ports.mover().fetch(order)) as items:
                 async for transfer in items:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, TypeAlias
 
+from blixard.images.manifest import Kind, digest_at_level
 from blixard.images.ports import FetchOrder
 from blixard.model import command as c
 from blixard.model.base import Value
@@ -26,6 +27,7 @@ from blixard.reconcile.images import (
 )
 from blixard.state.cluster import ClusterState
 from blixard.state.replicas import names_of, why_kept
+from blixard.state.witnesses import is_confirmed
 
 
 class Look(Value, frozen=True):
@@ -106,6 +108,7 @@ def _tell(node: str, sha256: str, manifest: str) -> Steps:
     """Have the cluster know of a copy that is held."""
     state: ClusterState = yield Look()
     if node not in sources(names_of(state, sha256)):
+        manifest = digest_at_level(manifest, state.level)
         _accepted((yield Propose(c.HoldImage(sha256=sha256, node=node, manifest=manifest))))
 
 
@@ -147,11 +150,18 @@ def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority)
             f"{image.key} (its sha256 is {sha256})",
         )
     others = others_fetching(state, records, node)
+    # Names of one content may have a manifest of each kind. Old holders have the old one.
+    manifest = min(
+        (str(one.manifest) for one in records if one.manifest),
+        key=lambda one: (not is_confirmed(records, one), Kind.of(one) is not Kind.SHA256, one),
+        default="",
+    )
     return FetchOrder(
         sha256=sha256,
         size_bytes=image.size_bytes,
         holders=tuple(holders),
-        manifest_digest=next((str(one.manifest) for one in records if one.manifest), ""),
+        manifest_digest=manifest,
+        is_confirmed=is_confirmed(records, manifest),
         others=tuple(others),
         near=tuple(one for one in (*holders, *others) if in_one_region(state, node, one)),
         priority=priority,

@@ -6,6 +6,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from blixard.images.manifest import digest_at_level
 from blixard.images.stored import StoredImage
 from blixard.model import command as c
 from blixard.model import requests as r
@@ -45,14 +46,15 @@ def image_record(
         metadata=request.metadata,
         holders=(ctx.core.node,),
         tenant=_tenant(ctx, request),
-        manifest=_manifest(ctx.core.state, stored),
+        manifest=recorded_manifest(ctx.core.state, stored),
         source=stored.source or UNSET,
     )
 
 
-def _manifest(state: ClusterState, stored: StoredImage) -> str | UnsetType:
+def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetType:
     """The manifest's digest as the record is to have it, where all members know of manifests."""
-    return stored.manifest_digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
+    digest = digest_at_level(stored.manifest_digest, state.level)
+    return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
 
 
 def _tenant(ctx: Request, request: ImportRequest | r.ApplyVmImageRequest) -> str | UnsetType:

@@ -26,6 +26,7 @@ from blixard.scheduler.vms import Plan, Wish, given_fields
 from blixard.services import views
 from blixard.services.barring import barred_for_new
 from blixard.services.core import Core, Decision, Request
+from blixard.services.image_records import recorded_manifest
 from blixard.services.vm_cargo import Cargo
 from blixard.state.cluster import ClusterState
 
@@ -160,6 +161,7 @@ def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> I
         size_bytes=stored.size_bytes,
         virtual_size_bytes=stored.virtual_size_bytes,
         holders=(core.node,),
+        manifest=recorded_manifest(state, stored),
     )
     if old is not None:
         return replace(image, name=old.name, version=old.version, metadata=old.metadata)

@@ -11,6 +11,7 @@ from blixard.model.record import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.witnesses import witnessed
 
 
 def its_holder(state: ClusterState, command: c.Command, body: c.PutImage | c.ImportVm) -> None:
@@ -36,6 +37,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
             _check_free(state, image)
         created_at_ms = _date(state, command, image.name)
         image = replace(image, created_at_ms=created_at_ms, tenant=stored(image.owner))
+        image = replace(image, witnesses=UNSET)  # nobody speaks for others
     elif body.owner is not UNSET and body.owner != old.owner:
         raise Refused(
             Code.ALREADY_EXISTS,
@@ -58,6 +60,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
         )
         if command.level >= c.SOURCE_LEVEL and body.image.source is not UNSET:
             image = replace(image, source=body.image.source)
+    image = witnessed(image, command, body.image.manifest)
     return replace(state, images=state.images.insert(image.key, image)), image.key
 
 

@@ -18,6 +18,7 @@ from blixard.model.record import ImageRecord, NodeRecord, VmRecord
 from blixard.model.tenant import SHARED
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.witnesses import witnessed
 
 Step = tuple[ClusterState, str]
 
@@ -82,7 +83,7 @@ def hold(state: ClusterState, command: c.Command, body: c.HoldImage) -> Step:
             manifest=(body.manifest or UNSET) if old.manifest is UNSET else old.manifest,
             placing=UNSET if placing == Placing() else placing,
         )
-        images = images.insert(old.key, held)
+        images = images.insert(old.key, witnessed(held, command, body.manifest))
     return replace(state, images=images), body.sha256
 
 

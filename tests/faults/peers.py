@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from blixard.images.manifest import Kind
 from blixard.images.ports import FetchOrder
 from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
@@ -37,7 +38,8 @@ RATE = 12 * MIB
 class Rollout:
     """An image on node n1, and other nodes that are to have it."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, kind: Kind = Kind.BLAKE3) -> None:
+        self.kind = kind
         self.root = root
         self.known: dict[str, Host] = {}
         self.content = os.urandom(SIZE)
@@ -47,6 +49,7 @@ class Rollout:
         """Make the nodes, and the image."""
         for number in range(1, receivers + 2):
             await Host(self.root, number, self.known).store.open()
+        self.known["n1"].kind = self.kind
         self.image = await self.known["n1"].take_in(self.content)
 
     def add_bad(self, serve: Bend) -> None:
@@ -65,6 +68,7 @@ class Rollout:
             sha256=self.image.sha256,
             size_bytes=self.image.size_bytes,
             manifest_digest=self.image.manifest_digest,
+            is_confirmed=True,  # so that the chunks alone have to tell
             holders=tuple(node for node in ("bad", "n1") if node in self.known),
             others=tuple(node for node in self.known if node not in {"bad", "n1"}),
             max_bytes_per_second=rate,
@@ -85,10 +89,12 @@ class Rollout:
         )
 
 
-def _carry_out(receivers: int, work: Callable[[Rollout], Awaitable[str]]) -> str:
+def _carry_out(
+    receivers: int, work: Callable[[Rollout], Awaitable[str]], kind: Kind = Kind.BLAKE3
+) -> str:
     async def run() -> str:
         with scratch_directory() as root:
-            rollout = Rollout(root)
+            rollout = Rollout(root, kind)
             try:
                 await rollout.begin(receivers)
                 return await work(rollout)
@@ -98,7 +104,9 @@ def _carry_out(receivers: int, work: Callable[[Rollout], Awaitable[str]]) -> str
     return asyncio.run(run())
 
 
-def _beside_a_bad_one(serve: Callable[[Path], Bend]) -> tuple[Source, Transfer]:
+def _beside_a_bad_one(
+    serve: Callable[[Path], Bend], kind: Kind = Kind.BLAKE3
+) -> tuple[Source, Transfer]:
     """Fetch from a good node and a bad one: what is said of that, and of the transfer."""
     transfers: list[Transfer] = []
 
@@ -107,15 +115,19 @@ def _beside_a_bad_one(serve: Callable[[Path], Bend]) -> tuple[Source, Transfer]:
         transfers.append(await rollout.fetch("n2"))
         return ""
 
-    _carry_out(1, work)
+    _carry_out(1, work, kind)
     said = {one.node: one for one in transfers[0].sources}
     require(said["n1"].problem == "", f"the good one is blamed: {said['n1'].problem}")
     return said["bad"], transfers[0]
 
 
 def peer_sends_wrong_bytes() -> str:
-    """a peer that sends wrong bytes now and then"""
-    bad, transfer = _beside_a_bad_one(lambda root: bent(root, wrong_bytes))
+    """a peer that sends wrong bytes now and then, by either kind of manifest"""
+    return "; ".join(f"{kind}: {_named_for_wrong_bytes(kind)[:70]}" for kind in Kind)
+
+
+def _named_for_wrong_bytes(kind: Kind) -> str:
+    bad, transfer = _beside_a_bad_one(lambda root: bent(root, wrong_bytes), kind)
     require("wrong bytes" in bad.problem, f"it is not named: {bad}")
     wasted = transfer.wire_bytes - transfer.total_bytes
     require(wasted <= MIB, f"it cost {wasted} bytes")

@@ -25,6 +25,14 @@ class Write(s.Value, frozen=True):
     """An upload's last byte: the file is in the store, under its hash."""
 
 
+class Forge(s.Value, frozen=True):
+    """A node that lies puts other bytes into its store under that hash, with their manifest."""
+
+
+TRUE, FORGED = "blake3:" + "1" * 64, "blake3:" + "f" * 64
+"""The manifests of the image, and of those other bytes."""
+
+
 class Build(s.Value, frozen=True):
     """A disk is made on the file, which has to be there from then on."""
 
@@ -45,20 +53,26 @@ class Actor:
 
 @dataclass(frozen=True)
 class World:
-    """`files` and `disks` are the nodes that have one; `locks` who holds or claims, and where."""
+    """`files` and `disks` are the nodes that have one; `locks` who holds or claims, and where.
+
+    `forged` are those of `files` that have other bytes. Commands are of `level`.
+    """
 
     state: ClusterState
     files: frozenset[str]
     actors: tuple[Actor, ...]
     disks: frozenset[str] = frozenset()
     locks: frozenset[tuple[str, str, str]] = frozenset()
+    forged: frozenset[str] = frozenset()
+    liars: frozenset[str] = frozenset()
+    level: int = c.PLACING_LEVEL
 
     def key(self) -> tuple[Any, ...]:
         """What tells it from others: how an actor got where it is does not matter if it will do the
         same, and its answers say that.
         """
         actors = tuple((one.over, repr(one.answers) if not one.over else "") for one in self.actors)
-        return codec.digest(self.state), self.files, self.disks, self.locks, actors
+        return codec.digest(self.state), self.files, self.forged, self.disks, self.locks, actors
 
 
 class Broken(AssertionError):
@@ -95,6 +109,8 @@ def explore(world: World, *, crashes: int = 1, nodes_wanted: int = 1) -> tuple[i
 
 def _broken(world: World, wanted: int) -> str:
     records = names_of(world.state, SHA)
+    if fooled := world.forged - world.liars:
+        return f"{', '.join(fooled)} has other bytes than the hash says"
     if said := sources(records) - world.files:
         return f"{', '.join(said)} is said to have a copy that is not there"
     if bare := world.disks - world.files:
@@ -145,7 +161,7 @@ def _do(world: World, actor: Actor, step: Any) -> World | None:
             if "claim" in others:
                 return None
             if node in world.files:
-                answer = ""
+                answer = FORGED if node in world.forged else TRUE
                 world = replace(world, locks=world.locks | {(actor.name, node, "hold")})
         case s.Claim():
             answer = not others
@@ -154,14 +170,20 @@ def _do(world: World, actor: Actor, step: Any) -> World | None:
         case s.Ask():
             answer = tuple(one for one in step.nodes if one in world.files)
         case s.Propose():
-            command = c.Command(level=c.PLACING_LEVEL, at_ms=1, proposer=node, body=step.body)
+            command = c.Command(level=world.level, at_ms=1, proposer=node, body=step.body)
             state, answer = apply(world.state, command)
             world = replace(world, state=state)
         case s.Fetch():
-            if not world.files & set(step.order.holders):
+            # Only chunks that match the manifest get in, and the whole tells whether that is true.
+            is_forged = step.order.manifest_digest == FORGED
+            givers = world.forged if is_forged else world.files - world.forged
+            if not givers & set(step.order.holders) or (is_forged and not step.order.is_confirmed):
                 away = BlixardError(Code.UNAVAILABLE, "nobody has it")
                 return _ended(world, actor, _next_step(actor, away)[1])
-            world = replace(world, files=world.files | {node})
+            forged = world.forged | {node} if is_forged else world.forged
+            world = replace(world, files=world.files | {node}, forged=forged)
+        case Forge():
+            world = replace(world, files=world.files | {node}, forged=world.forged | {node})
         case Write():
             world = replace(world, files=world.files | {node})
         case Build():

@@ -6,6 +6,7 @@ import socket
 from collections import Counter
 from pathlib import Path
 
+from blixard.images.manifest import Kind
 from blixard.images.mover import messages as m
 from blixard.images.mover import process
 from blixard.images.mover.client import Mover
@@ -25,7 +26,8 @@ class Host:
     def __init__(self, root: Path, number: int, others: dict[str, Host]) -> None:
         who = member(number)
         self.peer = Peer(name=who.name, uri=who.uri, host=who.host)
-        self.store = ImageStore(root / who.name)
+        self.store = ImageStore(root / who.name, manifest_kind=lambda: self.kind)
+        self.kind = Kind.BLAKE3
         self.others = others
         self.address = "127.0.0.1"
         self.port = 0

@@ -1,16 +1,24 @@
-"""Getting an image's manifest from a node that has it."""
+"""An image's manifest on its way from a node that has it."""
 
 from __future__ import annotations
 
 from blixard.images.manifest import Manifest, most_bytes, unpack
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
-from blixard.lanes.ports import Link, LinkBroken
+from blixard.lanes.ports import MAX_BODY_BYTES, Link, LinkBroken
 from blixard.model.errors import BlixardError
 
 
 class Wrong(Exception):
     """A neighbour gave what was not asked for, or something else than it said."""
+
+
+def send_manifest(link: Link, manifest: Manifest) -> None:
+    """Answer a `Begin` that asks for it. :raises LinkBroken: when the other side has ended."""
+    packed = manifest.packed
+    header = m.encode(m.ManifestPart(manifest.digest, len(packed)))
+    for at in range(0, len(packed), MAX_BODY_BYTES):
+        link.send(header, memoryview(packed)[at : at + MAX_BODY_BYTES])
 
 
 def receive_manifest(link: Link, order: FetchOrder) -> Manifest:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import itertools
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from blixard.images.manifest import Kind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.serving import open_stored
 from blixard.images.stored import StoredImage
 from blixard.images.swarm import messages as m
+from blixard.images.swarm.beginning import send_manifest
 from blixard.images.swarm.fetching import Dial, Fetching
 from blixard.images.swarm.older import Olders
 from blixard.images.swarm.patches import Patcher
@@ -118,9 +120,12 @@ class Swarm:
     def _serve(self, link: Link, sha256: str, begin: m.Begin) -> None:
         # Two nodes that begin at the same time must not wait for each other's manifest.
         wait_seconds = 0.0 if begin.manifest else BEGIN_SECONDS
-        shared = self._arriving(link.peer, sha256, wait_seconds) or self._whole(sha256)
+        kinds = begin.kinds if begin.manifest else tuple(Kind)
+        shared = self._arriving(link.peer, sha256, wait_seconds) or self._whole(sha256, kinds)
         patcher = Patcher(shared, self._olders.get)
         try:
+            if begin.manifest:
+                send_manifest(link, self._manifest(shared, kinds))
             Serving(
                 link, shared, f"{link.peer} {next(self._numbers)}", patcher, self._precedence
             ).run(begin)
@@ -139,17 +144,31 @@ class Swarm:
         shared = fetching.wait_shared(wait_seconds)
         return shared if shared is not None and shared.hold() else None
 
-    def _whole(self, sha256: str) -> Shared:
-        """A stored image, held. :raises BlixardError: as `open_stored` does."""
+    def _manifest(self, shared: Shared, kinds: Sequence[Kind]) -> Manifest:
+        """An image's manifest of one of these kinds; chunks and pieces are the same by all.
+
+        :raises BlixardError: as `open_stored` does, also where it is arriving by another kind.
+        """
+        if shared.manifest.kind in kinds:
+            return shared.manifest
+        with self._turn(shared.manifest.sha256):
+            stored = open_stored(self._root, shared.manifest.sha256, kinds)
+        stored.close()
+        return stored.manifest
+
+    def _turn(self, sha256: str) -> threading.Lock:
+        """To open an image one at a time: one that lacks a manifest is read whole for it."""
         with self._lock:
-            opening = self._opening.setdefault(sha256, threading.Lock())
-        # One at a time: an image that has no manifest yet is read whole for it.
-        with opening:
+            return self._opening.setdefault(sha256, threading.Lock())
+
+    def _whole(self, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) -> Shared:
+        """A stored image, held. :raises BlixardError: as `open_stored` does."""
+        with self._turn(sha256):
             with self._lock:
                 shared = self._stored.get(sha256)
                 if shared is not None and shared.hold():
                     return shared
-            stored = open_stored(self._root, sha256)
+            stored = open_stored(self._root, sha256, kinds)
             try:
                 opened = Shared(stored.manifest, stored.fileno(), whole=True)
             finally:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from blixard.images.manifest import Manifest
+from blixard.images.manifest import Kind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.stored import StoredImage
 from blixard.images.swarm import messages as m
@@ -265,7 +265,9 @@ class Fetching:
         with self._beginning:
             work = self._work
             place = holders.index(node) if node in holders else 0
-            begin = m.Begin(work is None, self.order.priority, place, max(1, len(holders)))
+            digest = self.order.manifest_digest
+            kinds = (Kind.of(digest),) if digest else tuple(Kind)
+            begin = m.Begin(work is None, self.order.priority, place, max(1, len(holders)), kinds)
             link.send(m.encode(begin))
             if work is None:
                 work = self._open(self._manifest_of(node, link))
@@ -287,7 +289,8 @@ class Fetching:
         """Begin to take in chunks, or go on where an earlier fetch ended."""
         self._is_opening = True  # which takes long where much is here already
         try:
-            intake = Intake(self._root, manifest, self._copied)
+            is_confirmed = self.order.is_confirmed and manifest.digest == self.order.manifest_digest
+            intake = Intake(self._root, manifest, self._copied, is_confirmed=is_confirmed)
         finally:
             self._is_opening = False
         cap, now = self.order.max_bytes_per_second, time.monotonic()

@@ -24,13 +24,16 @@ class Intake:
 
     Takes what other images here have of it first.
 
+    :param is_confirmed: see `FetchOrder`.
     :param copied: called while it does, with the bytes so far; what it raises ends that.
     :raises BlixardError: as `arrive` does.
     """
 
-    def __init__(self, root: Path, manifest: Manifest, copied: Callable[[int], None]) -> None:
+    def __init__(
+        self, root: Path, manifest: Manifest, copied: Callable[[int], None], *, is_confirmed: bool
+    ) -> None:
         self.manifest = manifest
-        self.arriving = arriving = arrive(root, manifest)
+        self.arriving = arriving = arrive(root, manifest, is_confirmed=is_confirmed)
         try:
             alike = reuse(root, arriving, lambda: copied(arriving.reused_bytes))[:MOST_ALIKE]
             arriving.check_room()
@@ -55,7 +58,7 @@ class Intake:
 
     def done_bytes(self) -> int:
         """How much of the image is here, holes counted."""
-        return self.manifest.size_bytes - sum(map(self.manifest.length, self.arriving.missing()))
+        return self.manifest.size_bytes - self.arriving.missing_bytes()
 
     def take(self, message: m.Give | m.Patches, body: memoryview) -> int:
         """Verify and store what a neighbour gave; how many bytes of that are new.

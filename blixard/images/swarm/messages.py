@@ -10,6 +10,7 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
+from blixard.images.manifest import Kind
 from blixard.lanes.ports import LinkBroken
 from blixard.model.transfer import Priority
 
@@ -31,12 +32,14 @@ class Begin(Message, tag=0, frozen=True):
     :param manifest: whether it wants the manifest; else it goes on with `Ask`.
     :param place: which of the `places` whole copies that it knows it takes this one for, so that
         each begins with other pieces.
+    :param kinds: of manifest that it takes. Versions that know only one neither say nor hear it.
     """
 
     manifest: bool
     priority: Priority = Priority.PREFETCH
     place: Annotated[int, msgspec.Meta(ge=0)] = 0
     places: Annotated[int, msgspec.Meta(ge=1)] = 1
+    kinds: Annotated[tuple[Kind, ...], msgspec.Meta(min_length=1)] = (Kind.SHA256,)
 
 
 class ManifestPart(Message, tag=1, frozen=True):

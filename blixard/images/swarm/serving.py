@@ -12,7 +12,7 @@ from blixard.images.swarm.patches import Patcher
 from blixard.images.swarm.pieces import set_of
 from blixard.images.swarm.precedence import URGENT, Precedence, rank_of
 from blixard.images.swarm.shared import Shared
-from blixard.lanes.ports import MAX_BODY_BYTES, Link, LinkBroken
+from blixard.lanes.ports import Link, LinkBroken
 
 MOST_ASKED = 10_000
 LOOK_SECONDS = 0.5
@@ -45,8 +45,6 @@ class Serving:
     def run(self, begin: m.Begin) -> None:
         """Serve until the reader has enough. :raises LinkBroken: when the link ended otherwise."""
         self._rank = rank_of(begin.priority)
-        if begin.manifest:
-            self._send_manifest()
         if not self._shared.join(
             self._reader, self._link.peer, begin.place, begin.places, self._wake
         ):
@@ -64,12 +62,6 @@ class Serving:
             self._link.close()
             answering.join()
             self._shared.leave(self._reader)
-
-    def _send_manifest(self) -> None:
-        packed, digest = self._shared.packed_manifest, self._shared.manifest.digest
-        header = m.encode(m.ManifestPart(digest, len(packed)))
-        for at in range(0, len(packed), MAX_BODY_BYTES):
-            self._link.send(header, memoryview(packed)[at : at + MAX_BODY_BYTES])
 
     def _hear(self, message: m.FromFetching) -> None:
         match message:

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from blixard.images.bitmap import Bitmap
-from blixard.images.manifest import Manifest, pack
+from blixard.images.manifest import Manifest
 from blixard.images.swarm.offers import Offers
 from blixard.images.swarm.pieces import Pieces
 
@@ -31,7 +31,6 @@ class Shared:
     def __init__(self, manifest: Manifest, fd: int, *, whole: bool) -> None:
         self.manifest = manifest
         self.pieces = Pieces(manifest)
-        self.packed_manifest = pack(manifest)
         self._here = Bitmap.full(self.pieces.count) if whole else Bitmap(self.pieces.count)
         self._arrived: list[int] = []  # pieces in the order in which they came; it only grows
         self._announced = 0

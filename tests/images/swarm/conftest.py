@@ -12,7 +12,7 @@ import pytest
 from blixard.images.arriving import arrive
 from blixard.images.chunking import Chunker
 from blixard.images.layout import Layout
-from blixard.images.manifest import CHUNK_BYTES, Manifest
+from blixard.images.manifest import CHUNK_BYTES, Kind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.engine import Swarm
 from tests.support.links import Switchboard
@@ -21,7 +21,7 @@ from tests.support.links import Switchboard
 class Lab:
     """Swarms by name, an image, and what joins them."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, kind: Kind = Kind.BLAKE3) -> None:
         self.path = path
         self.board = Switchboard()
         random_bytes = random.Random(7).randbytes
@@ -32,7 +32,7 @@ class Lab:
                 random_bytes(100 * CHUNK_BYTES + 1000),
             ]
         )
-        chunker = Chunker()
+        chunker = Chunker(kind=kind)
         chunker.feed(self.content)
         self.manifest: Manifest = chunker.finish(hashlib.sha256(self.content).hexdigest())
 
@@ -69,7 +69,8 @@ class Lab:
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[Lab]:
-    lab = Lab(tmp_path)
+def lab(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Lab]:
+    """Its parameter, if any, is the kind of manifest."""
+    lab = Lab(tmp_path, getattr(request, "param", Kind.BLAKE3))
     yield lab
     lab.board.close()

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from blixard.images import manifests
 from blixard.images.failures import free_bytes
 from blixard.images.layout import Layout
-from blixard.images.manifest import CHUNK_BYTES, Manifest
+from blixard.images.manifest import CHUNK_BYTES, Kind, Manifest
 from blixard.images.swarm import fetching, intake, shared
 from blixard.lanes.link import SocketLink
 from blixard.lanes.ports import Link
@@ -95,12 +95,14 @@ class Corrupting:
         return frame
 
 
-def test_who_sends_wrong_bytes_is_named_and_left(lab: Lab) -> None:
+@pytest.mark.parametrize("is_confirmed", [False, True])
+@pytest.mark.parametrize("lab", Kind, indirect=True)
+def test_who_sends_wrong_bytes_is_named_and_left(lab: Lab, is_confirmed: bool) -> None:
     lab.add_holder("good")
     lab.add_holder("bad")
     lab.board.wrap = lambda peer, link: Corrupting(link) if peer == "bad" else link
     told: list[Transfer] = []
-    lab.add("b").fetch(lab.order("bad", "good"), told.append)
+    lab.add("b").fetch(replace(lab.order("bad", "good"), is_confirmed=is_confirmed), told.append)
     assert lab.has_image("b")
     problems = {source.node: source.problem for source in told[-1].sources}
     assert problems["good"] == ""
@@ -181,10 +183,10 @@ def test_an_image_without_a_manifest_is_read_once_for_all_who_want_it(
     manifests.remove(Layout(lab.path / "a"), lab.manifest.sha256)
     made, make = [], manifests.make
 
-    def counted(fd: int, sha256: str) -> Manifest:
+    def counted(fd: int, sha256: str, kind: Kind) -> Manifest:
         made.append(sha256)
         time.sleep(0.2)  # as reading it does
-        return make(fd, sha256)
+        return make(fd, sha256, kind)
 
     monkeypatch.setattr(manifests, "make", counted)
     with ThreadPoolExecutor(3) as pool:
