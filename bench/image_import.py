@@ -26,7 +26,7 @@ from blixard.model.errors import BlixardError
 from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 
 MIB = 2**20
-RATIO_MAX = 1.1
+RATIO_MAX = 0.75
 PEAK_MIB_MAX = 150.0
 NAME, VERSION = "half-sparse", "1"
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import fcntl
 import os
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable
 from pathlib import Path
 
 from blixard.images import resuming
@@ -42,7 +42,8 @@ class Arriving:
     Made by `arrive`. Chunks of zeros are there from the beginning, as holes. Whoever has one calls
     `close` or `discard` at the end.
 
-    `reused_bytes` were on this node already, within other images.
+    `reused_bytes` were on this node already, within other images. `is_read_soon` says whether
+    what arrives is worth its room in the page cache.
 
     :param hashes_whole: False where chunks that match the manifest prove the image.
     """
@@ -52,13 +53,14 @@ class Arriving:
     ) -> None:
         self.manifest = manifest
         self.reused_bytes = 0
+        self.is_read_soon: Callable[[], bool] = lambda: True
         self._layout = layout
         self._path = layout.arriving / manifest.sha256
         self._fd = fd
         self._lock = threading.Lock()
         self._done = done
-        self._hash = PrefixHash(fd, manifest, self.has) if hashes_whole else None
-        self._writeback = Writeback(fd)
+        self._hash = PrefixHash(fd, manifest, self.lacks) if hashes_whole else None
+        self._writeback = Writeback(fd, self._done_with)
         self._published = False
         self._clones = True  # until the file system refused once
 
@@ -75,6 +77,10 @@ class Arriving:
         """Whether a chunk is here: what may be read from the file and given to others."""
         return index in self._done
 
+    def lacks(self, chunks: range) -> int:
+        """Which of some chunks in a row are not here, as bits: 1 for the first of them."""
+        return self._done.part(chunks) ^ (1 << len(chunks)) - 1
+
     def fileno(self) -> int:
         """The file, to read the chunks that are here; open until `close`."""
         return self._fd
@@ -86,17 +92,16 @@ class Arriving:
         :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full. They are missing still.
         """
         manifest, view = self.manifest, memoryview(data)
-        chunks = range(first, first + max(1, -(-len(view) // manifest.chunk_bytes)))
-        for at, index in enumerate(chunks):
-            start = at * manifest.chunk_bytes
-            if not manifest.matches(index, view[start : start + manifest.chunk_bytes]):
-                raise WrongChunk(f"chunk {index} of image {manifest.sha256} has another hash")
-        new = [index for index in chunks if not self.has(index)]
-        if new:
+        if (wrong := manifest.first_wrong(first, view)) is not None:
+            raise WrongChunk(f"chunk {wrong} of image {manifest.sha256} has another hash")
+        chunks, new_bytes = range(first, first + -(-len(view) // manifest.chunk_bytes)), len(view)
+        if self._done.part(chunks):
+            new_bytes -= sum(map(manifest.length, filter(self.has, chunks)))
+        if new_bytes:
             with storage_errors(self._layout.root, "write an image"):
                 _write_sparse(self._fd, view, first * manifest.chunk_bytes)
-            self._add(new)
-        return sum(map(manifest.length, new))
+            self._add(chunks)
+        return new_bytes
 
     def copy(self, index: int, source: int, offset: int) -> bool:
         """Take in a chunk from another file on this node, where its blocks are shared if
@@ -123,7 +128,7 @@ class Arriving:
             if not self._clones:
                 _write_sparse(self._fd, data, start)
         self.reused_bytes += length
-        self._add([index])
+        self._add(range(index, index + 1))
         return True
 
     def check_room(self) -> None:
@@ -177,18 +182,22 @@ class Arriving:
         finally:
             os.close(self._fd)
 
+    def _done_with(self) -> int:
+        if self.is_read_soon():
+            return 0
+        return self.manifest.size_bytes if self._hash is None else self._hash.hashed_bytes
+
     def _end_threads(self) -> None:
         self._writeback.close()
         if self._hash is not None:
             self._hash.close()
 
-    def _add(self, chunks: Sequence[int]) -> None:
+    def _add(self, chunks: range) -> None:
         with self._lock:
-            for index in chunks:
-                self._done.add(index)
+            self._done.add_all(chunks)
         self._writeback.wrote(len(chunks) * self.manifest.chunk_bytes)
         if self._hash is not None:
-            self._hash.added(chunks)
+            self._hash.added()
 
     def _contradiction(self) -> BlixardError:
         """Why the whole has another hash although every chunk had its own."""
@@ -207,7 +216,7 @@ class Arriving:
                 self._done.discard(index)
         assert self._hash is not None
         self._hash.close()
-        self._hash = PrefixHash(self._fd, manifest, self.has)
+        self._hash = PrefixHash(self._fd, manifest, self.lacks)
         return BlixardError(
             Code.FAILED_PRECONDITION,
             f"the disk of {self._layout.root} gives other bytes than were written to it, "

@@ -64,6 +64,20 @@ class Bitmap:
         self._check(number)
         self._bits[number >> 3] |= 1 << (number & 7)
 
+    def part(self, numbers: range) -> int:
+        """Which of some numbers in a row are in it, as bits: 1 for the first of them."""
+        value = int.from_bytes(self._bits[numbers.start >> 3 : (numbers.stop + 7) >> 3], "little")
+        return value >> (numbers.start & 7) & (1 << len(numbers)) - 1
+
+    def add_all(self, numbers: range) -> None:
+        """Put some numbers in a row in. :raises IndexError: when there are none such."""
+        self._check(numbers.start)
+        self._check(numbers.stop - 1)
+        start, stop = numbers.start >> 3, (numbers.stop + 7) >> 3
+        value = int.from_bytes(self._bits[start:stop], "little")
+        value |= (1 << len(numbers)) - 1 << (numbers.start & 7)
+        self._bits[start:stop] = value.to_bytes(stop - start, "little")
+
     def discard(self, number: int) -> None:
         """Take a number out, if it is in. :raises IndexError: when there is none such."""
         self._check(number)

@@ -8,13 +8,14 @@ from blixard.images.manifest import CHUNK_BYTES, HASHES, Kind, Manifest, chunk_d
 class Chunker:
     """Takes a file's bytes in order and gives the digests of its chunks.
 
-    Whole chunks of zeros that are known as such cost nothing.
+    Whole chunks of zeros are not hashed.
     """
 
     def __init__(self, chunk_bytes: int = CHUNK_BYTES, kind: Kind = Kind.SHA256) -> None:
         self._kind = kind
         self._chunk_bytes = chunk_bytes
         self._digests = bytearray()
+        self._zeros = bytes(chunk_bytes)
         self._size = 0
         self._begun = HASHES[kind]()  # of the chunk that is not yet whole
 
@@ -25,7 +26,10 @@ class Chunker:
             room = self._chunk_bytes - self._size % self._chunk_bytes
             part = rest[:room]
             if len(part) == self._chunk_bytes:
-                self._digests += chunk_digest(part, self._kind)
+                if self._zeros.startswith(part):  # which ends at the first other byte
+                    self._digests += zero_digest(len(part), self._kind)
+                else:
+                    self._digests += chunk_digest(part, self._kind)
             else:
                 self._begun.update(part)
                 if len(part) == room:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 BLOCK_BYTES = 4096
 """Zero runs become holes in whole blocks of this size, the usual one of file systems."""
 
-_ZERO_BLOCK = bytes(BLOCK_BYTES)
+_ZEROS = bytes(1 << 20)
 
 
 def data_runs(data: bytes | bytearray | memoryview) -> Iterator[tuple[int, int]]:
@@ -18,13 +18,14 @@ def data_runs(data: bytes | bytearray | memoryview) -> Iterator[tuple[int, int]]
     shorter one.
     """
     view, start = memoryview(data), 0
+    if len(view) <= len(_ZEROS) and _ZEROS.startswith(view):  # ends at the first other byte
+        return
     # Few blocks that are not zeros begin with one: the others need not be looked at.
-    for block, first in enumerate(bytes(view[::BLOCK_BYTES])):
-        if first:
-            continue
+    firsts, block = bytes(view[::BLOCK_BYTES]), -1
+    while (block := firsts.find(0, block + 1)) >= 0:
         position = block * BLOCK_BYTES
-        content = bytes(view[position : position + BLOCK_BYTES])
-        if content == _ZERO_BLOCK[: len(content)]:
+        content = view[position : position + BLOCK_BYTES]
+        if _ZEROS.startswith(content):
             if start < position:
                 yield start, position
             start = position + len(content)

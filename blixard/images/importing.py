@@ -1,8 +1,8 @@
 """Bytes in, a sparse file, its SHA-256 and its manifest out, in bounded memory.
 
 The caller's thread finds zero blocks and writes the others, while a second thread hashes the whole
-and a third one the chunks: all release the GIL for their system calls and for SHA-256, so an import
-takes about as long as the slowest of them instead of their sum.
+and a third one the chunks: all release the GIL for their system calls and for hashing, and the disk
+writes meanwhile. So an import takes about as long as the slowest of them, which is the SHA-256.
 
 There is no use for ``copy_file_range`` here: hashing needs every byte in memory anyway, and the
 write from there is the cheap half. A reflink would also tie the stored image to the allocation
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
@@ -20,9 +21,11 @@ from functools import partial
 from blixard.images.chunking import Chunker
 from blixard.images.holes import BLOCK_BYTES, data_runs, write_all
 from blixard.images.manifest import Kind, Manifest
+from blixard.images.writeback import Writeback
 
 BUFFER_BYTES = 1 << 20
-_BUFFERS = 3  # one being filled, one being hashed, one waiting
+_BUFFERS = 8  # so that the hash of the whole goes on while a write takes its time
+_HOLES_AHEAD_BYTES = _BUFFERS * BUFFER_BYTES
 
 _ZERO_BLOCK = bytes(BLOCK_BYTES)
 _ZERO_BUFFER = bytes(BUFFER_BYTES)
@@ -50,9 +53,10 @@ class Importer:
             ThreadPoolExecutor(max_workers=1, thread_name_prefix=f"image-{what}")
             for what in (*(whole.name for whole in self._wholes), "chunks")
         ]
-        self._buffers = [bytearray(BUFFER_BYTES) for _ in range(_BUFFERS)]
+        self._buffers = [bytearray(BUFFER_BYTES)]  # a small image needs no more
         self._hashing: list[tuple[Future[None], ...]] = [()] * _BUFFERS
-        self._hashing_zeros: tuple[Future[None], ...] = ()
+        self._holes: deque[tuple[int, tuple[Future[None], ...]]] = deque()  # each from its offset
+        self._writeback = Writeback(fd)
         self.present_bytes = 0
         """So much is in the file already: it is fed to be hashed, and not written again."""
         self._slot = 0
@@ -97,11 +101,13 @@ class Importer:
         if whole:
             if self._filled:
                 self._flush()
-            # One task at a time: else a large hole would be "taken in" long before its hash.
-            _wait(self._hashing_zeros)
-            self._hashing_zeros = self._hash(
+            # Else a large hole would be "taken in" long before its hash.
+            while self._holes and self._holes[0][0] < self._written - _HOLES_AHEAD_BYTES:
+                _wait(self._holes.popleft()[1])
+            hashing = self._hash(
                 lambda update: _hash_zeros(update, whole), lambda: self._chunker.feed_zeros(whole)
             )
+            self._holes.append((self._written, hashing))
             self._written += whole
         self.feed(memoryview(_ZERO_BLOCK)[: length - whole])
 
@@ -110,7 +116,7 @@ class Importer:
         if self._filled and not self._filled % BLOCK_BYTES:
             self._flush()
         os.ftruncate(self._fd, self._written)
-        for pending in (*self._hashing, self._hashing_zeros):
+        for pending in (*self._hashing, *(hashing for _, hashing in self._holes)):
             _wait(pending)
         return self._written, self._sha256.hexdigest()
 
@@ -134,7 +140,8 @@ class Importer:
         return self._manifest
 
     def close(self) -> None:
-        """End the hashing threads; the importer is of no further use."""
+        """End its threads; the importer is of no further use."""
+        self._writeback.close()
         for hasher in self._hashers:
             hasher.shutdown(wait=True, cancel_futures=True)
 
@@ -147,9 +154,12 @@ class Importer:
         if self._written + length > self.present_bytes:
             for start, stop in data_runs(view[:length]):
                 write_all(self._fd, view[start:stop], self._written + start)
+                self._writeback.wrote(stop - start)
         self._written += length
         self._filled = 0
         self._slot = (self._slot + 1) % _BUFFERS
+        if self._slot == len(self._buffers):
+            self._buffers.append(bytearray(BUFFER_BYTES))
         _wait(self._hashing[self._slot])
 
     def _hash(

@@ -144,8 +144,20 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
         if last >= 0 and self.is_zero(last):  # which may be shorter
             yield last
 
+    def first_wrong(self, first: int, data: memoryview) -> int | None:
+        """As `matches`, for chunks in a row from `first` on: one that is another, or None."""
+        hashed, step = HASHES[self.kind], self.chunk_bytes
+        starts = range(0, max(1, len(data)), step)
+        found = b"".join([hashed(data[at : at + step]).digest() for at in starts])
+        stop = first + len(starts)
+        is_as_long = first >= 0 and len(data) == self.length_of(first, stop)
+        if is_as_long and found == self.digests[first * DIGEST_BYTES : stop * DIGEST_BYTES]:
+            return None
+        chunks = enumerate(starts, first)
+        return next(index for index, at in chunks if not self.matches(index, data[at : at + step]))
+
     def matches(self, index: int, data: bytes | bytearray | memoryview) -> bool:
-        """Whether `data` is chunk `index`: the only door for bytes from elsewhere."""
+        """Whether `data` is chunk `index`: no bytes from elsewhere get in without that."""
         is_as_long = len(data) == self.length(index)
         return is_as_long and chunk_digest(data, self.kind) == self.digest_of(index)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
 
 from blixard.images.manifest import Manifest
 
@@ -19,27 +19,31 @@ class PrefixHash:
     Where the chunks came in order, hardly anything is left to do at the end.
 
     :param fd: stays the caller's, and open until `close`.
-    :param has: whether a chunk is in the file.
+    :param lacks: whether any of some chunks is not in the file yet.
     """
 
-    def __init__(self, fd: int, manifest: Manifest, has: Callable[[int], bool]) -> None:
+    def __init__(self, fd: int, manifest: Manifest, lacks: Callable[[range], int]) -> None:
         self._fd = fd
         self._manifest = manifest
-        self._has = has
+        self._lacks = lacks
         self._sha256 = hashlib.sha256()
         self._next = 0  # the first chunk that is not hashed
-        self._buffer = bytearray(manifest.chunk_bytes)
-        self._zeros = bytes(manifest.chunk_bytes)
+        self._buffer = memoryview(bytearray(TOGETHER * manifest.chunk_bytes))
+        self._zeros = memoryview(bytes(len(self._buffer)))
         self._closing = False
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="arriving-sha256")
-        self._thread.submit(self._advance)
+        self._last: Future[None] = self._thread.submit(self._advance)
 
-    def added(self, chunks: Sequence[int]) -> None:
+    def added(self) -> None:
         """Some chunks have come: go on if they were waited for. Never blocks."""
-        # To wake the thread costs as much as hashing a chunk: it is done for some at a time. What
-        # is left over is hashed at the end.
-        if (chunks[-1] + 1) % TOGETHER == 0 and self._has(self._next):
-            self._thread.submit(self._advance)
+        # What comes just as the thread ends is hashed with the next ones, or at the end.
+        if self._last.done() and self._ready():
+            self._last = self._thread.submit(self._advance)
+
+    @property
+    def hashed_bytes(self) -> int:
+        """So much at the file's beginning is not read again."""
+        return self._manifest.length_of(0, self._next)
 
     def hexdigest(self) -> str:
         """The hash of the whole file, of which no chunk is missing. :raises OSError: from it."""
@@ -53,14 +57,18 @@ class PrefixHash:
         self._thread.shutdown(wait=True, cancel_futures=True)
 
     def _advance(self) -> None:
-        while not self._closing and self._next < self._manifest.count and self._has(self._next):
-            index = self._next
-            length = self._manifest.length(index)
-            if self._manifest.is_zero(index):
-                self._sha256.update(memoryview(self._zeros)[:length])
-            else:
-                view = memoryview(self._buffer)[:length]
-                if os.preadv(self._fd, [view], index * self._manifest.chunk_bytes) < length:
-                    view[:] = bytes(length)  # it was made shorter: the hash will tell
-                self._sha256.update(view)
-            self._next = index + 1
+        manifest = self._manifest
+        while not self._closing and (chunks := self._ready()):
+            length = manifest.length_of(chunks.start, chunks.stop)
+            view = self._buffer[:length]
+            if all(map(manifest.is_zero, chunks)):
+                view = self._zeros[:length]
+            elif os.preadv(self._fd, [view], chunks.start * manifest.chunk_bytes) < length:
+                view[:] = bytes(length)  # it was made shorter: the hash will tell
+            self._sha256.update(view)
+            self._next = chunks.stop
+
+    def _ready(self) -> range:
+        """The chunks that are hashed next; none while one of them is missing."""
+        chunks = range(self._next, min(self._next + TOGETHER, self._manifest.count))
+        return range(0) if self._lacks(chunks) else chunks

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ctypes
+import os
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 
 TOGETHER_BYTES = 8 << 20
@@ -24,10 +26,14 @@ class Writeback:
     """Keeps the disk writing behind those who fill a file, in a thread of its own.
 
     :param fd: stays the caller's, and open until `close`.
+    :param done_with: says how many bytes at its beginning nobody will read soon. They leave the
+        page cache once they are on the disk: they would push out what is of use, and memory that
+        was just used is cheaper to fill than fresh one.
     """
 
-    def __init__(self, fd: int) -> None:
+    def __init__(self, fd: int, done_with: Callable[[], int] = lambda: 0) -> None:
         self._fd = fd
+        self._done_with = done_with
         self._waiting_bytes = 0
         self._last: Future[None] | None = None
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="writeback")
@@ -37,8 +43,13 @@ class Writeback:
         self._waiting_bytes += count  # of two threads at a time one may not count: no matter
         if self._waiting_bytes >= TOGETHER_BYTES and (self._last is None or self._last.done()):
             self._waiting_bytes = 0
-            self._last = self._thread.submit(start_writeback, self._fd)
+            self._last = self._thread.submit(self._write)
 
     def close(self) -> None:
         """End the thread."""
         self._thread.shutdown(wait=True, cancel_futures=True)
+
+    def _write(self) -> None:
+        start_writeback(self._fd)
+        if length := self._done_with():
+            os.posix_fadvise(self._fd, 0, length, os.POSIX_FADV_DONTNEED)

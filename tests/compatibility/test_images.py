@@ -56,7 +56,7 @@ async def spread(
         kinds |= {kind for kind in Kind if layout.manifest(sha256, kind).exists()}
         confirmed += [
             event.get("confirmed")
-            for event in daemon.events()
+            for event in daemon.events
             if (event["event"], event.get("sha256")) == ("fetches an image", sha256)
         ][-1:]
     return kinds, confirmed

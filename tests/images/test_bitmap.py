@@ -87,3 +87,13 @@ def test_other_numbers_are_a_mistake() -> None:
         Bitmap(SIZE).add(SIZE)
     with pytest.raises(ValueError, match="do not go together"):
         Bitmap(SIZE) | Bitmap(SIZE + 1)
+
+
+@given(st.sets(st.integers(0, 49)), st.integers(0, 49), st.integers(1, 50))
+def test_numbers_in_a_row_are_added_and_read_as_one_by_one(
+    numbers: set[int], start: int, length: int
+) -> None:
+    bitmap, row = Bitmap(50, numbers), range(start, min(50, start + length))
+    assert bitmap.part(row) == sum(1 << at for at, one in enumerate(row) if one in numbers)
+    bitmap.add_all(row)
+    assert set(bitmap) == numbers | set(row)

@@ -10,11 +10,12 @@ from collections.abc import Iterator
 import pytest
 
 from blixard.lanes import opening
-from blixard.lanes.identity import Contexts, Credentials, Peer
+from blixard.lanes.identity import IMAGES, Contexts, Credentials, Peer
 from blixard.lanes.link import SocketLink
 from blixard.lanes.listener import UNPROVED, Listener
 from blixard.lanes.opening import NoWay, dial
 from blixard.lanes.ports import LinkBroken
+from blixard.lanes.sealed import SealedLink
 from blixard.lanes.tickets import TICKET_SECONDS, Refusal, Tickets
 from blixard.model.transfer import Carrier
 from blixard.security.pki import NodeCredentials
@@ -74,9 +75,14 @@ def n1() -> Iterator[Serving]:
     serving.listener.close()
 
 
-def test_a_ticket_opens_a_lane(n1: Serving) -> None:
-    ticket = n1.tickets.issue(peer(2), IMAGE)
-    link = dial(*n1.address, peer(1), about=IMAGE, ticket=ticket, context=contexts(2).client)
+@pytest.mark.parametrize("older", ["nobody", "who dials", "who accepts"])
+def test_a_ticket_opens_a_lane(n1: Serving, older: str) -> None:
+    ticket, context = n1.tickets.issue(peer(2), IMAGE), contexts(2).client
+    if older != "nobody":
+        its = context if older == "who dials" else n1.listener.contexts.server
+        its.set_alpn_protocols([IMAGES])
+    link = dial(*n1.address, peer(1), about=IMAGE, ticket=ticket, context=context)
+    assert isinstance(link, SealedLink) == (older == "nobody")
     link.send(b"", b"bytes" * 100_000)
     frame = link.receive()
     assert frame is not None

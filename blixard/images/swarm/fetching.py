@@ -24,7 +24,7 @@ from blixard.images.swarm.progress import Progress
 from blixard.images.swarm.shared import Shared
 from blixard.lanes.ports import Link, LinkBroken
 from blixard.model.errors import BlixardError, Code
-from blixard.model.transfer import Transfer, TransferPhase
+from blixard.model.transfer import Priority, Transfer, TransferPhase
 
 Dial = Callable[[str, str], Link]
 
@@ -71,6 +71,7 @@ class Fetching:
         self._hoped_at = time.monotonic()
         self._gives_manifest: tuple[str, float] | None = None  # who was asked for it, and when
         self._is_opening = False
+        self._is_relayed = any(one != node for one in order.others)
         self._left: dict[str, str] = {}  # why links were ended here
         self._talking: list[threading.Thread] = []  # not those that wait for a link
         self._beginning = threading.Lock()  # whoever gets the manifest has it
@@ -108,6 +109,7 @@ class Fetching:
         with self._changed:
             if node != self._node:
                 self._contacts.add(node)
+                self._is_relayed = True
 
     def wait_shared(self, seconds: float) -> Shared | None:
         """What others may read, as soon as there is something; None: not in time."""
@@ -293,6 +295,8 @@ class Fetching:
             intake = Intake(self._root, manifest, self._copied, is_confirmed=is_confirmed)
         finally:
             self._is_opening = False
+        if self.order.priority is not Priority.BOOT:  # else a guest reads it next
+            intake.arriving.is_read_soon = lambda: self._is_relayed
         cap, now = self.order.max_bytes_per_second, time.monotonic()
         allowance = Allowance(None if cap is None else cap / intake.shared.pieces.bytes, now)
         planner = Planner(

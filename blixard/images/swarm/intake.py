@@ -52,9 +52,7 @@ class Intake:
 
     def missing_chunks(self, piece: int) -> int:
         """The chunks of a piece that are not here, as bits."""
-        has = self.arriving.has
-        chunks = enumerate(self.shared.pieces.chunks_of(piece))
-        return sum(1 << at for at, chunk in chunks if not has(chunk))
+        return self.arriving.lacks(self.shared.pieces.chunks_of(piece))
 
     def done_bytes(self) -> int:
         """How much of the image is here, holes counted."""

@@ -140,9 +140,12 @@ class Shared:
 
     def runs(self, piece: int, chunks: int) -> list[tuple[int, int]]:
         """The first chunk and the bytes of each run of chunks."""
+        whole = self.pieces.chunks_of(piece)
+        if whole and chunks == (1 << len(whole)) - 1:  # as it nearly always is
+            return [(whole.start, self.manifest.length_of(whole.start, whole.stop))]
         runs: list[tuple[int, int]] = []
         previous = -2
-        for at, chunk in enumerate(self.pieces.chunks_of(piece)):
+        for at, chunk in enumerate(whole):
             if not chunks >> at & 1:
                 continue
             if chunk == previous + 1:
