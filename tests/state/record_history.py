@@ -475,6 +475,7 @@ async def copies(node: InProcessNode) -> None:
         ("n1", replace(place, version="never")),
         ("n1", hold),
         ("n9", hold),
+        ("n9", replace(hold, manifest=str(image.manifest))),  # its second witness
         ("n9", replace(hold, sha256="00" * 32)),
         ("n9", drop),
         ("n1", drop),  # pinned
