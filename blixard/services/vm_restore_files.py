@@ -95,7 +95,8 @@ class Unpacking:
         )
         await self._disk(disk, body.root, base)
         for uuid, volume in zip(volumes, body.volumes, strict=True):
-            await self._disk(staging.volume(uuid), volume.content, None)
+            path = await _local(partial(staging.add_volume, uuid))
+            await self._disk(path, volume.content, None)
         variables, tpm = [
             await self._visit.run(partial(_span, content=one, place=0))
             for one in (body.variables, body.tpm)

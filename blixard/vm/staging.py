@@ -1,18 +1,25 @@
 """The files of a VM that is being restored, until they take their places. Every function blocks.
 
-They lie in a directory beside those of VMs, which one rename makes the VM's own. Volumes get their
-names before the VM is recorded, so that no worker finds one without its file; a second name in the
-directory says whose they are, should the VM never come about.
+They lie in a directory beside those of VMs, which one rename makes the VM's own. Volumes are put
+beside their places, which may be on another file system, and get their names before the VM is
+recorded, so that no worker finds one without its file. An empty file in the directory says whose
+each is, should the VM never come about.
 """
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Collection
 from pathlib import Path
 
-from blixard.vm.files import fsync_path, make_directory, remove_directory, write_private
+from blixard.vm.files import (
+    commit_partial,
+    fsync_path,
+    make_directory,
+    partial_path,
+    remove_directory,
+    write_private,
+)
 from blixard.vm.layout import Layout, VmFiles
 from blixard.vm.volume_files import remove_volume
 
@@ -32,9 +39,11 @@ class Staging:
         self.files = VmFiles(vms / f"{_PREFIX}{id_}")
         self._layout = Layout(vms.parent)
 
-    def volume(self, uuid: str) -> Path:
-        """Where a volume is written."""
-        return self.files.directory / f"{_VOLUME}{uuid}.qcow2"
+    def add_volume(self, uuid: str) -> Path:
+        """Take note of a volume; where it is to be written."""
+        write_private(self._note(uuid), b"")
+        make_directory(self._layout.volumes)
+        return partial_path(self._layout.volume(uuid))
 
     def make(self) -> None:
         """The directory."""
@@ -43,9 +52,7 @@ class Staging:
     def finish(self) -> None:
         """All files are whole: give the volumes their names."""
         for uuid in self._volumes(self.files):
-            make_directory(self._layout.volumes)
-            os.link(self.volume(uuid), self._layout.volume(uuid))
-            fsync_path(self._layout.volumes)
+            commit_partial(self._layout.volume(uuid))
         write_private(self.files.directory / _MARK, self.id.encode())
 
     def discard(self, known: Collection[str] = ()) -> None:
@@ -62,7 +69,7 @@ class Staging:
     def hand_over(self, to: VmFiles) -> None:
         """Make them those of a VM that has none."""
         for uuid in self._volumes(self.files):
-            self.volume(uuid).unlink()
+            self._note(uuid).unlink()
         self.files.directory.rename(to.directory)
         fsync_path(to.directory.parent)
 
@@ -70,6 +77,9 @@ class Staging:
         """Whether a VM has them."""
         mark = to.directory / _MARK
         return mark.exists() and mark.read_bytes() == self.id.encode()
+
+    def _note(self, uuid: str) -> Path:
+        return self.files.directory / f"{_VOLUME}{uuid}.qcow2"
 
     @staticmethod
     def _volumes(files: VmFiles) -> list[str]:

@@ -136,7 +136,7 @@ async def test_the_exchange_is_finished_after_a_restart(
     assert "getting the disks of a backup" in (await refusal(node.apply(disk_mib=99))).message
     lost = staging.Staging(node.root / "vms", "cut-off")
     lost.make()
-    lost.volume("of-nobody").touch()
+    lost.add_volume("of-nobody").touch()
     lost.finish()
     await remove_leftovers(node.pipeline.core)
     assert lost.is_waiting(), "its command may still be on its way"
