@@ -40,7 +40,8 @@ def shared_store() -> Iterator[Path]:
 
 def furnish(host: Host, store: Path) -> None:
     """Give a host without guests its file systems and the store, and tell its daemon of that."""
-    host.run("systemctl", "stop", "blixardd", "libvirtd", seconds=180)
+    furnished = SCRATCH in host.run("findmnt", SCRATCH, check=False)
+    host.run("systemctl", "stop", "blixardd", *([] if furnished else ["libvirtd"]), seconds=180)
     for path, mib in _MIB.items():
         small = f"mount -t tmpfs -o size={mib}m,mode=$(stat -c %a,uid=%u,gid=%g {path}) room {path}"
         host.run("sh", "-c", f"test -d {path} || mkdir -m 711 {path}; mountpoint {path} || {small}")
