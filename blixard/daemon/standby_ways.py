@@ -45,7 +45,7 @@ class TunnelWays:
     async def connect(self, holder: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
         """As StandbyWays.connect."""
         offer = await self._ask(holder, _Wanted(uuid, epoch))
-        ours, theirs = socket.socketpair()
+        ours, theirs = _pair()
         with ours:
             with theirs:
                 tunnel = await self._tunnels.open_one(offer, theirs)
@@ -72,7 +72,7 @@ class TunnelWays:
         serve = await self._admit(member.name, wanted.uuid, wanted.epoch)
 
         async def reach(stream: str) -> socket.socket:
-            ours, theirs = socket.socketpair()
+            ours, theirs = _pair()
             serve(ours)
             return theirs
 
@@ -99,3 +99,10 @@ class TunnelWays:
         finally:
             line.close()
         return msgspec.structs.replace(offer, node=holder)
+
+
+def _pair() -> tuple[socket.socket, socket.socket]:
+    try:
+        return socket.socketpair()
+    except OSError as error:
+        raise BlixardError(Code.UNAVAILABLE, f"cannot make a socket: {error.strerror}") from error

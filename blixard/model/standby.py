@@ -9,6 +9,8 @@ PROTECT_LEVEL = 12
 COPIES_MAX = 3
 EVERY_SECONDS = 60
 EVERY_SECONDS_MAX = 86_400
+FULL = "its disk is full"
+"""How the error of a copy begins whose holder has no room for it."""
 
 
 class Protect(Value, frozen=True):

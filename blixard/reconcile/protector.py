@@ -83,6 +83,7 @@ class Protector:
         self._holders: dict[str, _Holder] = {}
         self._chains: set[str] | None = None
         self._tick = -math.inf
+        self._every = 0
         self._told_tick = -math.inf
         self._asked = 0
         self._waiting: list[tuple[int, asyncio.Event]] = []
@@ -150,7 +151,9 @@ class Protector:
     def _begin_due(self, vm: VmRecord) -> float:
         """Begin to renew the copies whose time has come; when that of another one will."""
         now, wake, every = self._now(), math.inf, vm.spec.protect.every_seconds
-        if now >= self._tick + every:
+        if every != self._every:
+            self._tick, self._every = now, every
+        elif now >= self._tick + every:
             # On the beat, unless that was left for long.
             self._tick = self._tick + every if now < self._tick + 2 * every else now
         for node, holder in self._holders.items():

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
+from blixard.model.standby import FULL
 from blixard.scheduler.disks import check_at_hand
 from blixard.scheduler.placement import why_not_labelled
 from blixard.scheduler.platform import why_not_started
@@ -68,7 +69,7 @@ def remark(state: ClusterState, vm: VmRecord) -> str:
     near = [node for node in nodes if _place(state, node) == here]
     if not near:
         return ""
-    if not any(here) and all(_place(state, node) == here for node in state.nodes):
+    if not any(here) and _has_one_zone(state):
         return "the nodes have no zones, so the copies may fail together with the VM"
     return f"{', '.join(near)} is in the same zone as {vm.node}, and may fail together with it"
 
@@ -88,7 +89,9 @@ def _kept(state: ClusterState, vm: VmRecord, now_ms: int) -> list[str]:
     """The holders, where no other node has to be looked at; else none."""
     nodes = [one.node for one in vm.kept_standbys]
     places = {_place(state, node) for node in (vm.node, *nodes)}
-    if len(nodes) != vm.spec.protect.copies or len(places) <= len(nodes):
+    if len(nodes) != vm.spec.protect.copies:
+        return []
+    if len(places) <= len(nodes) and not _has_one_zone(state):
         return []
     return [] if any(_why_not(state, vm, node, 0, now_ms) for node in nodes) else nodes
 
@@ -132,10 +135,9 @@ def _why_not(state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_
         return why_unknown(state, node)
     if why := _why_not_run(state, vm, node):
         return why
-    if has is None:
-        return capacity.why_no_disk(state, node, vm, brings=size_bytes)
-    # A disk that is nearly full is no reason while the changes still arrive.
-    return capacity.why_no_disk(state, node, vm, brings=1) if has.error else ""
+    if has is not None and not has.error.startswith(FULL):
+        return ""  # a disk that is nearly full is no reason while the changes still arrive
+    return capacity.why_no_disk(state, node, vm, brings=has.size_bytes if has else size_bytes)
 
 
 def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:
@@ -153,6 +155,10 @@ def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:
     except BlixardError as error:
         return error.message
     return why_not_labelled(state, vm, node) or why_not_started(vm, there, state.platforms)
+
+
+def _has_one_zone(state: ClusterState) -> bool:
+    return len({_place(state, node) for node in state.nodes}) == 1
 
 
 def _place(state: ClusterState, node: str) -> tuple[str, ...]:

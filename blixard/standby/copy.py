@@ -193,8 +193,7 @@ class Copy:
         if needed > free:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"its disk is full: the changes need {format_bytes(needed)} in "
-                f"{self.directory.parent}",
+                f"the changes need {format_bytes(needed)} in {self.directory.parent}",
             )
 
     def _tidy(self) -> None:

@@ -11,6 +11,7 @@ import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code
+from blixard.model.standby import FULL
 from blixard.standby import boot
 from blixard.standby.copy import Arrival, Copy
 from blixard.standby.disks import file_errors
@@ -40,6 +41,7 @@ async def receive(
     """
     try:
         async with store.opened(uuid, interrupt=wire.cut) as copy:
+            await check_permit()  # it may have been long in coming
             await _load(copy, epoch)
             try:
                 await _take(wire, copy, epoch, check_permit)
@@ -64,7 +66,7 @@ async def _load(copy: Copy, epoch: int) -> None:
     index = copy.index
     if index.sealed is not None and epoch > index.sealed:
         await copy.save(Index())
-    elif index.sealed is not None or (index.newest is not None and index.newest.epoch > epoch):
+    elif index.sealed is not None:
         raise BlixardError(Code.PERMISSION_DENIED, "the VM has a newer permit by now")
 
 
@@ -124,9 +126,10 @@ async def _merge(copy: Copy) -> None:
 
 async def _refuse(wire: Wire, error: BlixardError) -> None:
     """Say why, and listen until the sender has heard it: an end would overtake the word."""
+    why = f"{FULL}: {error.message}" if error.code is Code.RESOURCE_EXHAUSTED else error.message
     with suppress(BlixardError, TimeoutError):
         async with asyncio.timeout(_FAREWELL_SECONDS):
-            await wire.send(Failed(error.code, error.message), patience=_FAREWELL_SECONDS)
+            await wire.send(Failed(error.code, why), patience=_FAREWELL_SECONDS)
             while True:
                 await wire.receive(patience=None)
 

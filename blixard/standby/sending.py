@@ -53,7 +53,8 @@ async def send(
         got, and says next time what is owed.
     """
     has, _ = await wire.expect(Has, patience=ANSWER_SECONDS)
-    heard(has.whole, has.size_bytes)
+    of_use = has.whole is not None and has.whole.image == vm.image_sha256
+    heard(has.whole if of_use else None, has.size_bytes)
     since = "" if has.newest is None else has.newest.checkpoint
     answer = _beside(wire.expect(Stored, patience=None))
     try:

@@ -33,6 +33,8 @@ from blixard.vm.files import (
 from blixard.vm.layout import Layout
 
 _COPY_BYTES = 1 << 20
+_UUID = "-".join("?" * count for count in (8, 4, 4, 4, 12))
+"""Whatever else is there, as lost+found, is not ours."""
 
 
 def _nothing() -> None:
@@ -74,7 +76,7 @@ class StandbyStore:
     async def uuids(self) -> set[str]:
         """The VMs of which there is anything here."""
         with file_errors("listing the copies"):
-            return await in_thread(lambda: {path.name for path in self._layout.standby.glob("*")})
+            return await in_thread(lambda: {path.name for path in self._layout.standby.glob(_UUID)})
 
     async def whole(self, uuid: str) -> Point | None:
         """The checkpoint that `hand_over` would give, or has given; None where there is none."""

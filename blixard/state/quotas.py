@@ -89,7 +89,7 @@ def used(state: ClusterState, tenant: str, level: int) -> Amounts:
         vms=len(vms),
         vcpus=sum(size.vcpus for size in sizes),
         memory_mib=sum(size.memory_mib for size in sizes),
-        disk_mib=volumes + sum(_mib(vm.disk_bytes) for vm in vms),
+        disk_mib=volumes + sum(_mib(vm.disk_bytes) + _copies(state, vm) for vm in vms),
         images=sum(1 for image in state.images.values() if image.tenant == own),
     )
 
@@ -115,6 +115,8 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
                 field = "snapshot"
             elif isinstance(body, c.ChangeVm) and body.tenant is not UNSET:
                 field = "new_tenant"
+            elif name == "disk_mib" and _copies_added(state, body) == more:
+                field = "spec.protect"
             raise Refused(
                 Code.RESOURCE_EXHAUSTED,
                 f"quota {name} of tenant {tenant} is {limit}: {getattr(have, name)} used, "
@@ -125,6 +127,40 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
 
 def added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
     """What a command adds, and to which tenant."""
+    tenant, asked = _added(state, body, level)
+    more = _copies_added(state, body)
+    return tenant, replace(asked, disk_mib=asked.disk_mib + more) if more else asked
+
+
+def _copies(state: ClusterState, vm: VmRecord) -> int:
+    """Each standby copy that a VM is to have counts as its disks do, in MiB."""
+    if not vm.spec.protect.copies:
+        return 0
+    volumes = ((disk, state.volumes.get(disk.volume)) for disk in vm.spec.disks)
+    size = sum(max(disk.size_mib, one.size_mib if one else 0) for disk, one in volumes)
+    return vm.spec.protect.copies * (_mib(vm.disk_bytes) + size)
+
+
+def _copies_added(state: ClusterState, body: c.Body) -> int:
+    match body:
+        case c.CreateVm():
+            return _copies(state, body.vm)
+        case c.ImportVm():
+            was = restores.replaced(state, body)
+            return _copies(state, body.vm) - (0 if was is None else _copies(state, was))
+        case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
+            then = replace(vm, spec=body.spec, disk_bytes=max(body.disk_bytes, vm.disk_bytes))
+            had = _copies(state, vm) if body.tenant in {UNSET, vm.owner} else 0
+            return _copies(state, then) - had
+        case c.ChangeVolume() if (volume := state.volumes.get(body.name)) is not None:
+            holder = state.volume_holder(body.name)
+            copies = 0 if holder is None else holder.spec.protect.copies
+            return copies * (body.size_mib - volume.size_mib)
+        case _:
+            return 0
+
+
+def _added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
     match body:
         case c.CreateVm():
             return body.vm.owner, _new_vm(state, body.vm, body.volumes)

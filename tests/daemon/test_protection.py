@@ -36,15 +36,10 @@ async def until(client: AsyncClient, holds: Callable[[Protection], object]) -> V
             await asyncio.sleep(0.05)
 
 
-async def recovered(vm: Vm, holder: Path, scratch: Path) -> dict[int, bytes]:
-    """The root disk that would come of the files of a holder that does not write."""
-    shutil.rmtree(scratch, ignore_errors=True)
-    layout, backend = Layout(scratch), FakeBackend(scratch / "fake")
-    shutil.copytree(Layout(holder).standby, layout.standby)
-    (image,) = holder.rglob(f"sha256/*/{vm.image_sha256}")
-    await backend.open()
-    record = VmRecord(
-        name="web1",
+def record_of(vm: Vm) -> VmRecord:
+    """As much of it as a store looks at."""
+    return VmRecord(
+        name=vm.spec.name,
         uuid=vm.uuid,
         spec=vm.spec,
         node="",
@@ -53,7 +48,16 @@ async def recovered(vm: Vm, holder: Path, scratch: Path) -> dict[int, bytes]:
         image_format=ImageFormat.RAW,
         disk_bytes=0,
     )
-    await StandbyStore(layout, backend, lambda _: image).hand_over(record, ())
+
+
+async def recovered(vm: Vm, holder: Path, scratch: Path) -> dict[int, bytes]:
+    """The root disk that would come of the files of a holder that does not write."""
+    shutil.rmtree(scratch, ignore_errors=True)
+    layout, backend = Layout(scratch), FakeBackend(scratch / "fake")
+    shutil.copytree(Layout(holder).standby, layout.standby)
+    (image,) = holder.rglob(f"sha256/*/{vm.image_sha256}")
+    await backend.open()
+    await StandbyStore(layout, backend, lambda _: image).hand_over(record_of(vm), ())
     await backend.close()
     return content.Content(layout.vm(vm.uuid).disk).blocks()
 

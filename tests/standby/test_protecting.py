@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from blixard.aiokit.tasks import spawn
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
+from blixard.model.governing import Amounts, QuotaRecord
 from blixard.model.record import VmRecord
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
@@ -281,7 +282,9 @@ async def test_a_full_holder_keeps_its_copy_and_says_so(guest: Guest) -> None:
     seen = protection(guest.vm, guest.hosts.state, guest.copy.taken_at_ms + 10**8)
     assert seen is not None
     assert seen.late
-    assert seen.message.startswith(f"{holder.name}: writing: No space left on device")
+    assert seen.message.startswith(
+        f"{holder.name}: its disk is full: writing: No space left on device"
+    )
     admit, holder.ways.admit = holder.ways.admit, None
     async with holder.standbys.opened(guest.uuid):
         holder.faults.failure = lambda call, uuid: None
@@ -289,6 +292,35 @@ async def test_a_full_holder_keeps_its_copy_and_says_so(guest: Guest) -> None:
     holder.ways.admit = admit
     await guest.renew()
     assert not guest.copy.error
+
+
+async def test_a_copy_that_was_damaged_begins_anew(guest: Guest) -> None:
+    (delta,) = guest.hosts[guest.copy.node].layout.standby.glob("*/delta-*")
+    delta.unlink()
+    await guest.renew()
+    assert guest.sent[-1][0] > MIB
+    assert await guest.recovered() == guest.disks()
+
+
+async def test_after_a_hard_end_all_is_sent_anew(guest: Guest) -> None:
+    guest.write(2 * MIB, b"b" * MIB)
+    await guest.hosts["n1"].backend.crash(guest.uuid)
+    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    assert guest.sent[-1][0] > 2 * MIB
+    assert await guest.recovered() == guest.disks()
+
+
+async def test_copies_count_in_a_quota(guest: Guest) -> None:
+    quota = QuotaRecord(tenant=guest.vm.owner, limits=Amounts(disk_mib=3 * 64))
+    guest.hosts.done(c.PutQuota(quota=quota))
+    guest.change(spec={"protect": Protect(copies=2, every_seconds=3600)})
+    spec = replace(guest.vm.spec, protect=Protect(copies=3, every_seconds=3600))
+    more = c.ChangeVm(uuid=guest.uuid, expect_revision=guest.vm.revision, spec=spec)
+    refused = guest.hosts.log.propose(more, "n1")
+    assert refused.field == "spec.protect"
+    assert refused.message.endswith("is 192: 192 used, 64 more asked")
+    grown = replace(more, spec=replace(guest.vm.spec, disk_mib=65), disk_bytes=65 * MIB)
+    assert guest.hosts.log.propose(grown, "n1").message.endswith("192 used, 3 more asked")
 
 
 @pytest.mark.parametrize("to_holder", [False, True])

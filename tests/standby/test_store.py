@@ -22,6 +22,9 @@ from blixard.vm.checkpoints import BLOCK_BYTES, Extent
 from blixard.vm.fake import FakeBackend
 from blixard.vm.fake.content import Content
 from blixard.vm.layout import Layout
+from tests.images.conftest import small_disk
+
+__all__ = ["small_disk"]
 
 VM = VmRecord(
     name="web1",
@@ -187,3 +190,17 @@ async def test_no_disk_is_overwritten(holder: Holder) -> None:
         await holder.recovered()
     holder.layout.volume(VOLUME).unlink()
     assert await holder.recovered() == FIRST
+
+
+async def test_changes_that_would_fill_the_disk_are_refused_before_they_come(
+    small_disk: Path,
+) -> None:
+    holder = Holder(small_disk)
+    await holder.backend.open()
+    await holder.send("first", FIRST[1], new=True)
+    (small_disk / "guests").write_bytes(b"g" * (5 << 19))
+    with pytest.raises(BlixardError, match=r"the changes need 2\S* MiB") as raised:
+        await holder.send("large", {ROOT: dict.fromkeys(range(16), b"x")})
+    assert raised.value.code is Code.RESOURCE_EXHAUSTED
+    assert await holder.recovered() == FIRST
+    await holder.backend.close()
