@@ -49,10 +49,8 @@ class GuestAccess:
         return await self.ready_backend().why_not_live(uuid)
 
     async def end_guest(self, uuid: str) -> None:
-        """As Backend.destroy; ok where there is no such domain."""
-        backend = self.ready_backend()
-        if await backend.observe(uuid) is not None:
-            await backend.destroy(uuid)
+        """As VmWork.end_guest."""
+        await self._ready_work().end_guest(uuid)
 
     async def admit(self, one: OperationRecord) -> bytes:
         """As VmWork.admit."""

@@ -47,6 +47,7 @@ class VmWork:
         on_failure: Callable[[BaseException], None],
     ) -> None:
         data, limits = Path(settings.node.data_dir), settings.migration
+        self._ports = ports
         self._permits = ports.permits
         self._volumes = VolumeLoop(ports, on_failure=on_failure)
         self._vms = ReconcileLoop(ports, on_failure=on_failure)
@@ -115,6 +116,12 @@ class VmWork:
     async def admit(self, one: OperationRecord) -> bytes:
         """As MigrationLoop.admit."""
         return await self._migrations.admit(one)
+
+    async def end_guest(self, uuid: str) -> None:
+        """Take a guest's power away, after whatever its worker is at; ok where there is none."""
+        async with self._ports.hands.on(uuid):
+            if await self._ports.backend.observe(uuid) is not None:
+                await self._ports.backend.destroy(uuid)
 
     async def start_alone(self, vm: VmRecord, said: str) -> None:
         """As LoneStarts.start_vm."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -176,10 +177,10 @@ async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisks
     if vm.recovering:  # no guest has run here
         failed = vm.report.state is VmState.FAILED
         return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
-    files = dict(_files(core, vm))
-    gone = await in_thread(lambda: [what for what, path in files.items() if not _is_there(path)])
-    if gone and request.end_guest:
+    look = partial(_gone, dict(_files(core, vm)))
+    if (gone := await in_thread(look)) and request.end_guest:
         await core.end_guest(vm.uuid)
+        gone = await in_thread(look)  # a step that was under way may have made one
     return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}" if gone else "")
 
 
@@ -189,6 +190,10 @@ def _files(core: Core, vm: VmRecord) -> Iterator[tuple[str, Path]]:
     for disk in vm.spec.disks:
         if (volume := core.state.volumes[disk.volume]).made:
             yield f"volume {volume.name}", core.files.volume(volume.uuid)
+
+
+def _gone(files: Mapping[str, Path]) -> list[str]:
+    return [what for what, path in files.items() if not _is_there(path)]
 
 
 def _is_there(path: Path) -> bool:

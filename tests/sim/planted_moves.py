@@ -13,6 +13,7 @@ from rpds import HashTrieMap
 
 from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState
+from blixard.reconcile import vm_recovery
 from blixard.reconcile.migrations import Step
 from blixard.state import apply as rules
 from blixard.state import operations
@@ -172,5 +173,20 @@ MOVE_DEFECTS = (
         "word_for_a_part_of_a_guest",
         ((rules, "COMMANDS", _resolve_whatever_has_arrived()),),
         left=Left(all=3, moves=1, orders=1, lies=1),
+    ),
+    MoveDefect(
+        "empty_disk_for_a_lost_one",
+        ((Daemons, "misses_its_disk", lambda self, task: False),),
+        left=Left(all=2, recoveries=2),
+    ),
+    MoveDefect(
+        "move_onto_an_old_disk",
+        ((operations, "why_in_the_way", lambda state, vm, node: ""),),
+        left=Left(all=3, recoveries=1, dark=1, moves=1),
+    ),
+    MoveDefect(
+        "copy_does_not_wait_for_its_place",
+        ((vm_recovery, "has_to_wait", lambda state, uuid, node: False),),
+        left=Left(all=3, recoveries=1, dark=1, moves=1),
     ),
 )

@@ -24,6 +24,12 @@ def test_whatever_three_events_lead_to() -> None:
     assert found.worlds > 20_000
 
 
+def test_whatever_a_recovery_after_a_lost_host_leads_to_in_mid_move() -> None:
+    found = Search(Left(all=3, moves=1, dark=1, recoveries=1)).run(depth=1000)
+    assert found.whole
+    assert found.worlds > 1000
+
+
 @pytest.mark.parametrize("defect", MOVE_DEFECTS, ids=lambda defect: defect.name)
 def test_each_rule_is_needed(defect: MoveDefect) -> None:
     assert judge(defect).caught_by == "search"

@@ -3,6 +3,7 @@
     python -m tests.sim.moves                  # whatever 3 events lead to: some seconds
     python -m tests.sim.moves --events 4       # half a minute of a core
     python -m tests.sim.moves --hosts 3 --depth 40
+    python -m tests.sim.moves --recoveries 2   # it has copies too, and is started from them
 
 An event is what is not the way things go: an order, a fault of a hypervisor, a daemon or a host
 that ends, a word that comes late. Exit codes: 0 everything held, 1 a copy was lost, two ran, or an
@@ -28,11 +29,14 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--events", type=int, default=3, metavar="N", help="(default: 3)")
     parser.add_argument("--hosts", type=int, default=2, choices=(2, 3), help="(default: 2)")
     parser.add_argument("--depth", type=int, default=WHOLE, help="steps (default: to all ends)")
+    parser.add_argument("--recoveries", type=int, default=0, choices=(0, 1, 2))
     options = parser.parse_args(arguments)
     started = time.process_time()
     gc.disable()  # nothing of it is garbage before the end
     try:
-        found = Search(Left.of(options.events), options.hosts).run(options.depth)
+        found = Search(Left.of(options.events, options.recoveries), options.hosts).run(
+            options.depth
+        )
     except Broken as error:
         print(f"FAIL {error}")
         return 1

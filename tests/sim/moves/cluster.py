@@ -13,7 +13,9 @@ from blixard.model import command as c
 from blixard.model.image import ImageFormat
 from blixard.model.operation import OperationRecord
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmSpec, VmState
+from blixard.reconcile import vm_recovery
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
@@ -33,7 +35,7 @@ class Said(NamedTuple):
 class States:
     """All states, by number. 0 stands for none: a daemon that has not read any."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, copies: bool = False) -> None:
         self._all: list[ClusterState] = [ClusterState()]
         self._before = [0]
         self._numbers: dict[bytes, int] = {}
@@ -41,7 +43,7 @@ class States:
         self._first_with: dict[str, int] = {}
         self._ordered: dict[tuple[int, bytes], Said] = {}
         self.after = lru_cache(maxsize=None)(self._after)
-        self.first = self._number(_first(), 0)
+        self.first = self._number(_first(copies), 0)
 
     def __getitem__(self, number: int) -> ClusterState:
         return self._all[number]
@@ -58,6 +60,8 @@ class States:
         """The first state in which a node's worker has the same to do; 0 where it has nothing."""
         vm = self.vm(number)
         if vm is None or vm.node != NODES[node] or not self.hands_on(vm):
+            return 0
+        if vm_recovery.has_to_wait(self._all[number], VM, vm.node):
             return 0
         return self._first_with.setdefault(repr(vm), number)
 
@@ -96,7 +100,7 @@ class States:
         return found
 
 
-def _first() -> ClusterState:
+def _first(copies: bool) -> ClusterState:
     """Three nodes, and a guest that runs on the first one."""
     image = ImageRecord(
         name="tiny",
@@ -124,6 +128,9 @@ def _first() -> ClusterState:
         disk_bytes=1,
         power=Power.RUNNING,
         power_generation=1,
+        standbys=tuple(StandbyRecord(node=one, checkpoint="c") for one in NODES[1:])
+        if copies
+        else UNSET,
     )
     runs = VmReport(state=VmState.RUNNING, power_generation=1, boot_revision=1)
     for body in (c.CreateVm(vm=vm), c.ReportVm(uuid=VM, report=runs)):

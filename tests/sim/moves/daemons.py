@@ -60,6 +60,10 @@ class Daemons:
                 begun = self.forget_offer(fresh, node) if step is Step.RECEIVE else fresh
                 task = Task(node, name, step, read)
                 yield f"n{node + 1} plans {name}: {step}", _with(begun, task)
+            for old in self._states[read].old_disks.values():
+                if old.awaited and old.node == NODES[node]:
+                    task = Task(node, old.id, "set_aside", read)
+                    yield f"n{node + 1} plans to set its disk aside", _with(fresh, task)
         known = world.known[node]
         if known and "" not in busy and self._works(known, node, world.guests[node]):
             yield f"n{node + 1} plans a round", _with(world, Task(node, "", "work", known))
@@ -87,9 +91,8 @@ class Daemons:
     def _next_of(self, task: Task) -> Any:
         """The next step; None where there is none."""
         state = self._states[task.read]
-        here = Here(
-            state.operations.get(task.operation), self._states.vm(task.read), NODES[task.node]
-        )
+        one, vm = state.operations.get(task.operation), self._states.vm(task.read)
+        here = Here(one, vm, NODES[task.node], old_disk=task.operation)
         program = PROGRAMS[task.program](here)
         try:
             step = next(program)
@@ -149,6 +152,9 @@ class Daemons:
         target = NODES.index(one.target)
         if world.guests[node] is not Guest.RUNNING or world.dark[target]:
             return self._answered(world, task, hypervisor.FAILED)
+        now = self._states.operation(world.log, task.operation)
+        if now.ended and world.disks[target] is not Disk.EMPTY:  # its ticket went before its disk
+            return self._answered(world, task, hypervisor.FAILED)
         if world.disks[target] is not Disk.EMPTY:
             raise Broken(f"what an old disk on {one.target} holds shows through")
         world = world.answered(task, "sending").has(target, Guest.COMING)
@@ -165,7 +171,7 @@ class Daemons:
         guest = world.guests[task.node]
         if guest is Guest.RUNNING:
             return self._answered(world, task, None)
-        if guest in {Guest.NONE, Guest.COMING}:
+        if guest in {Guest.NONE, Guest.COMING} or world.disks[task.node] is Disk.NONE:
             return world.without(task)
         return self._answered(world.runs(task.node), task, None)
 
@@ -177,9 +183,28 @@ class Daemons:
     def _define(self, world: World, task: Task) -> World:
         """Files that are there stay; where there are none, the disk is empty."""
         node = task.node
+        if world.disks[node] is Disk.NONE and self.misses_its_disk(task):
+            return world.without(task)
         disk = max(world.disks[node], Disk.EMPTY)
         world = world._replace(disks=put(world.disks, node, disk))
         return self._answered(world.has(node, Guest.OFF), task, None)
+
+    def misses_its_disk(self, task: Task) -> bool:
+        """A VM that has a copy gets no new disk: see `check_disk`."""
+        vm = self._states.vm(task.read)
+        return vm is not None and vm.has_copy
+
+    def _set_aside(self, world: World, task: Task) -> World:
+        node = task.node
+        world = world._replace(old=put(world.old, node, False))
+        return self._answered(world._replace(disks=put(world.disks, node, Disk.NONE)), task, None)
+
+    def _take_copy(self, world: World, task: Task) -> World:
+        """Once it is in place, that is all that there is to do."""
+        node = task.node
+        if world.disks[node] not in {Disk.NONE, Disk.NEWEST} and not world.excused:
+            raise Broken(f"a disk on n{node + 1} is in the way of the copy")
+        return self._answered(world._replace(disks=put(world.disks, node, Disk.NEWEST)), task, None)
 
     def _undefine(self, world: World, task: Task) -> World:
         return self._answered(world.removed(task.node), task, None)

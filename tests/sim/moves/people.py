@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.vm import Power, VmState
@@ -29,6 +31,7 @@ class People:
         yield from self._meddles(world)
         yield from self._kills(world)
         yield from self._resolves(world)
+        yield from self._recovers(world)
 
     def mends(self, world: World) -> Iterator[Move]:
         """Hosts that get their power back: that always comes."""
@@ -127,6 +130,33 @@ class People:
                 for what, after in self._told(lied, f"a lie: the host of {one.id} is off", body):
                     yield what, self._silent(after, source, silent=False)._replace(excused=True)
 
+    def _recovers(self, world: World) -> Iterator[Move]:
+        """From each copy: where the host is off, is only said to be, or has lost the disk."""
+        spent, vm = world.less("recoveries"), self._states.vm(world.log)
+        if spent is None or vm is None:
+            return
+        home = NODES.index(vm.node)
+        for copy in vm.kept_standbys:
+            body = c.RecoverVm(uuid=VM, expect_revision=vm.revision, node=copy.node)
+            said = replace(body, host_is_off=True)
+            what = f"recover on {copy.node}"
+            if world.dark[home]:
+                for move, after in self._told(spent, what, said):
+                    yield move, recovered(after, home)
+                continue
+            if (lied := spent.less("lies")) is not None:
+                lied = self._silent(lied, home, silent=True)
+                for move, after in self._told(lied, f"a lie: {what}", said):
+                    heard = self._silent(recovered(after, home), home, silent=False)
+                    yield move, heard._replace(excused=True)
+            if not vm.recovering and all(task.node != home for task in world.tasks):
+                # It says so on the newest state, and while nobody has a hand on the VM.
+                lost = spent.knowing(home, self._states.alike(world.log, home))
+                lost = lost._replace(disks=put(spent.disks, home, Disk.NONE))
+                lost = lost.has(home, min(lost.guests[home], Guest.OFF))
+                for move, after in self._told(lost, f"the disk is lost: {what}", body):
+                    yield move, recovered(after, home)
+
     def _silent(self, world: World, node: int, *, silent: bool) -> World:
         body = c.NoteSilence(node=NODES[node], silent=silent)
         return world._replace(log=self._states.after(world.log, node, body).state)
@@ -157,6 +187,14 @@ def dark(world: World, node: int) -> World:
         if other is Guest.COMING and target != node and not any(world.jobs):
             world = world.has(target, Guest.NONE)
     return world if guest is Guest.NONE else world.has(node, Guest.OFF)
+
+
+def recovered(world: World, node: int) -> World:
+    """The copy is what counts from now on, and the disk of that node is to be kept."""
+    return world._replace(
+        disks=tuple(min(disk, Disk.BEHIND) for disk in world.disks),
+        old=put(world.old, node, world.disks[node] >= Disk.BEHIND),
+    )
 
 
 def believed(world: World, target: int) -> World:

@@ -1,8 +1,8 @@
 """What a daemon does for a VM, as steps that can be stopped between any two.
 
-The order of steps is that of blixard/reconcile/departing.py, arriving.py, migration_loop.py and
-worker.py; which of them comes is what the real `next_step` and `plan` say. A program is begun anew
-for each step and given the answers that it had.
+The order of steps is that of blixard/reconcile/departing.py, arriving.py, migration_loop.py,
+old_disk_loop.py and worker.py; which of them comes is what the real `next_step` and `plan` say. A
+program is begun anew for each step and given the answers that it had.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ class Here(NamedTuple):
     one: OperationRecord | None
     vm: VmRecord | None
     node: str
+    old_disk: str = ""
 
 
 def advance(one: OperationRecord, state: OperationState, **more: Any) -> Propose:
@@ -130,7 +131,7 @@ def tidy(here: Here) -> Program:
     """`_Participant._tidy`."""
     one, vm = here.one, here.vm
     assert one is not None
-    if vm is None or vm.node != here.node:
+    if vm is None or vm.node != here.node or vm.recovering:
         yield Do("undefine")
     yield Propose(c.TidyOperation(id=one.id, node=here.node))
 
@@ -141,13 +142,24 @@ def work(here: Here) -> Program:
     assert vm is not None
     guest = yield Do("look")
     step = planned(vm, guest).step
-    if step is WorkerStep.REMOVE:
+    if step is WorkerStep.RECOVER:
+        yield Do("take_copy")
+        yield Propose(c.FinishRecovery(uuid=VM, epoch=vm.permit_epoch, copy_at_ms=0))
+    elif step is WorkerStep.REMOVE:
         yield Do("undefine")
         yield Propose(c.RemoveVm(uuid=VM))
     elif step is not WorkerStep.NOTHING:
         yield Do(_WORKER[step])
     else:
         yield Propose(c.ReportVm(uuid=VM, report=_report(vm, guest)))
+
+
+def set_aside(here: Here) -> Program:
+    """`OldDiskLoop._set_aside`."""
+    yield Do("destroy")
+    yield Do("set_aside")
+    yield Do("undefine")
+    yield Propose(c.ReportOldDisk(id=here.old_disk, paths=("root",)))
 
 
 _WORKER = {
@@ -164,6 +176,7 @@ PROGRAMS: Mapping[str, Callable[[Here], Program]] = {
     Step.GO_ON: go_on,
     Step.TIDY: tidy,
     "work": work,
+    "set_aside": set_aside,
 }
 
 _SEEN = {
@@ -178,7 +191,7 @@ _SEEN = {
 
 def planned(vm: VmRecord, guest: Guest) -> Plan:
     """What the VM's worker does next, as the real `plan` says."""
-    return plan(vm, _observation(guest), None, 0.0)
+    return plan(vm, _observation(vm, guest), None, 0.0)
 
 
 def has_work(vm: VmRecord, guest: Guest) -> bool:
@@ -189,21 +202,21 @@ def has_work(vm: VmRecord, guest: Guest) -> bool:
 
 
 def _report(vm: VmRecord, guest: Guest) -> Any:
-    seen = _observation(guest)
+    seen = _observation(vm, guest)
     assert seen is not None
     return report(vm, seen, done=True)
 
 
-def _observation(guest: Guest) -> Observation | None:
+def _observation(vm: VmRecord, guest: Guest) -> Observation | None:
     if guest is Guest.NONE:
         return None
-    running = 1 if guest > Guest.CRASHED else None
+    running = vm.config_revision if guest > Guest.CRASHED else None
     return Observation(
         uuid=VM,
         name="web1",
         state=_SEEN[guest],
         reason="",
-        revision=1,
+        revision=vm.config_revision,
         running_revision=running,
         boot_revision=running,
     )

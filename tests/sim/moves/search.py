@@ -32,7 +32,7 @@ class Search:
     """
 
     def __init__(self, left: Left, nodes: int = 2) -> None:
-        self._states = States()
+        self._states = States(copies=bool(left.recoveries))
         self._daemons = Daemons(self._states)
         self._people = People(self._states, nodes)
         first = self._states.first
@@ -89,7 +89,7 @@ class Search:
 
     def _check(self, world: World, number: int) -> None:
         vm = self._states.vm(world.log)
-        if vm is None or vm.deleting or world.excused:
+        if vm is None or vm.deleting or vm.recovering or world.excused:
             return
         if Disk.NEWEST not in world.disks:
             raise Broken(f"the only copy is removed\n{self._way(number)}")
@@ -121,6 +121,8 @@ class Search:
         world = self._worlds[number]
         state = self._states[world.log]
         if any(not one.ended or one.leftovers for one in state.operations.values()):
+            return False
+        if any(one.awaited for one in state.old_disks.values()):
             return False
         vm = state.vms.get(VM)
         if vm is None:

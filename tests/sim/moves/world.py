@@ -77,11 +77,13 @@ class Left(NamedTuple):
     late: int = 0  # words that are decided on long after who said them had given them up
     dark: int = 0  # hosts that lose their power
     lies: int = 0  # a host that runs is said to be off
+    recoveries: int = 0  # the VM starts from a copy; with these, it has one on n2 and on n3
 
     @classmethod
-    def of(cls, events: int) -> Left:
+    def of(cls, events: int, recoveries: int = 0) -> Left:
         """So many of all kinds."""
-        return cls(events, moves=2, orders=2, faults=2, kills=2, late=2, dark=1, lies=1)
+        kinds = cls(events, moves=2, orders=2, faults=2, kills=2, late=2, dark=1, lies=1)
+        return kinds._replace(recoveries=recoveries, dark=max(1, recoveries))
 
 
 class World(NamedTuple):
@@ -92,7 +94,7 @@ class World(NamedTuple):
     for whose guest a target has made ready, until its source asks for that. `letters` are proposals
     on their way whose senders have given them up. `excused`: a person said of a host that runs that
     it is off. `cut`: a guest was switched off by what was done to its host, and nobody has to start
-    it.
+    it. `old`: the nodes whose disk was the VM's when that was recovered, until they set it aside.
     """
 
     log: int
@@ -107,6 +109,7 @@ class World(NamedTuple):
     letters: tuple[tuple[int, Body], ...] = ()
     excused: bool = False
     cut: bool = False
+    old: tuple[bool, ...] = (False, False, False)
 
     def less(self, what: str) -> World | None:
         """The world in which one thing less may happen; None where it may not happen."""
@@ -152,6 +155,8 @@ class World(NamedTuple):
 
     def removed(self, node: int) -> World:
         """A host has nothing of the VM any more; what it was sending ends."""
+        if self.old[node]:
+            raise Broken(f"the old disk on n{node + 1} is removed")
         return self._replace(
             guests=put(self.guests, node, Guest.NONE),
             disks=put(self.disks, node, Disk.NONE),
