@@ -108,6 +108,8 @@ def _line(reply: RecoverVmReply, *, dry_run: bool) -> str:
     if not reply.changed:
         return f"{how.name} was recovered on {how.target} already, from {copy}: nothing to do"
     lost = f"{copy}, {age} old: what it wrote on {how.source} after that is lost"
+    if how.off_since:
+        lost = f"{copy}: it has been off since, so nothing is lost"
     if dry_run:
         return f"{how.name} would be recovered on {how.target} from {lost}"
     return f"{how.name} is {vm.status.state.value} on {how.target}, from {lost}"

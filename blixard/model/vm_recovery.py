@@ -28,7 +28,8 @@ class RecoveryRecord(Value, frozen=True):
 
 class VmRecovery(Value, frozen=True):
     """A recovery as callers see it. What the guest wrote after `copy_at_ms` is not in the VM, and
-    neither is what `notes` name. `starts`: its guest is to run at the target.
+    neither is what `notes` name. `starts`: its guest is to run at the target. `off_since`: the
+    guest has been off since that copy, and so has written nothing more.
     """
 
     name: str = ""
@@ -38,6 +39,7 @@ class VmRecovery(Value, frozen=True):
     copy_at_ms: int = 0
     starts: bool = False
     notes: tuple[str, ...] = ()
+    off_since: bool = False
 
 
 class OldDiskState(StrEnum):

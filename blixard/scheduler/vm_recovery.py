@@ -56,7 +56,8 @@ def plan_recovery(
         )
         overridden = (f"overridden: {one.reason}" for one in against)
         notes = (*_notes(state, vm, new, copy), *overridden)
-        return Planned(body, replace(told(new), notes=notes))
+        off_since = bool(copy.at_rest) and copy.at_rest == vm.rest
+        return Planned(body, replace(told(new), notes=notes, off_since=off_since))
     older = ", ".join(one.node for one in copies[len(refusals) :])
     why = "; ".join(refusals) + (f". Other copies, taken by name, are on {older}" if older else "")
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")

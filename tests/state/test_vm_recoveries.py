@@ -182,6 +182,15 @@ def test_which_copy_is_taken(state: ClusterState) -> None:
     assert "no whole copy" in why_not(with_vm(state, standbys=(StandbyRecord(node="n2"),)))
 
 
+def test_the_copy_of_a_vm_that_has_been_off_since_lacks_nothing(state: ClusterState) -> None:
+    assert not planned(state).told.off_since
+    off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
+    assert not planned(off).told.off_since
+    assert planned(
+        with_vm(off, standbys=(replace(NEWER, at_rest=off.vms[VM].rest),))
+    ).told.off_since
+
+
 def test_a_node_without_room_is_refused_also_by_the_rule(state: ClusterState) -> None:
     rules = c.SetPlacementRules(rules=PlacementRules(host_memory_mib=0))
     body = planned(state).body

@@ -130,10 +130,12 @@ Name=host0
 Address=$(address_of "$1")/24
 LinkLocalAddressing=no
 EOT
+    mkdir -p "$STATE/shared"
     # In a session of its own: an interrupt is for this script.
     boot_system "$machine" "$directory/console.log" setsid nsenter --net="$STATE/net" unshare --mount --propagation slave \
         scripts/lib/lab/lay "$directory" scripts/lib/lab/run_host "$machine" \
-        "${NSPAWN[@]}" --machine="$machine" --hostname="$1" --directory="$directory/root" --network-bridge=lab
+        "${NSPAWN[@]}" --machine="$machine" --hostname="$1" --directory="$directory/root" --network-bridge=lab \
+        --bind="$STATE/shared:/mnt/shared"
 }
 
 # await_host HOST: until its services run, blixardd among them if the host has it.

@@ -101,6 +101,9 @@ recovery:
     starts:
       description: Whether its guest is to run.
       type: bool
+    off_since:
+      description: Whether the guest has been off since that copy, so that it lacks nothing.
+      type: bool
     notes:
       description: What else is not in the copy, and what changes. Each is a warning of the task too.
       type: list

@@ -1,0 +1,163 @@
+"""VMs are recovered among real daemons, by the command and by the module."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from blixard.client.aio import AsyncClient
+from blixard.model.errors import BlixardError, Code
+from blixard.model.standby import Protect
+from blixard.model.vm import Vm, WaitCondition
+from blixard.vm.fake import content
+from blixard.vm.layout import Layout
+from tests.collection.modules.conftest import result_of
+from tests.daemon.test_moves import MIB, command, root
+from tests.daemon.test_protection import made, until
+from tests.daemon.test_silence import SOON
+from tests.support.cluster import Cluster
+from tests.support.daemon import scratch_directory
+
+__all__ = ["root"]
+pytestmark = pytest.mark.slow
+EVERY_SECOND = Protect(copies=1, every_seconds=1)
+ENDS_AT_A_STEP = """
+import os, pathlib, re, signal
+steps = pathlib.Path({steps!r})
+def counted(work):
+    def step(*arguments, **more):
+        if steps.exists() and re.search("/standby/|/vms/", str(arguments)):
+            left = int(steps.read_text())
+            steps.write_text(str(left - 1))
+            if not left:
+                steps.unlink()
+                os.kill(os.getpid(), signal.SIGKILL)
+        return work(*arguments, **more)
+    return step
+for name in ("rename", "replace", "unlink", "mkdir"):
+    setattr(os, name, counted(getattr(os, name)))
+"""
+"""A daemon is killed before it changes a name among a VM's files, once it has done so often."""
+
+
+async def copied(client: AsyncClient, disk: Path, data: bytes) -> tuple[Vm, dict[int, bytes]]:
+    """The VM once its copy has what is written now, and its disk."""
+    content.write(disk, 2 * MIB, data)
+    now_ms = (await client.health()).now_ms
+    vm = await until(client, lambda seen: seen.taken_at_ms > now_ms)
+    return vm, content.Content(disk).blocks()
+
+
+async def test_a_host_that_has_lost_the_disk_needs_no_word(root: Path) -> None:
+    endpoint = f"unix://{root}/node2/api.sock"
+    typed = partial(asyncio.to_thread, command, endpoint, "vm")
+    task = partial(result_of, "vm_recover", endpoint=endpoint, name="web1", from_node="node1")
+    async with AsyncClient(endpoint) as client:
+        vm = await made(client, root, "node1", EVERY_SECOND)
+        old, new = (Layout(root / name / "data").vm(vm.uuid).disk for name in ("node1", "node2"))
+        vm, blocks = await copied(client, old, b"before")
+        with pytest.raises(BlixardError, match="node1 answers, and has the disks"):
+            await client.recover_vm("web1", host_is_off=True)
+        with pytest.raises(BlixardError) as caught:
+            await client.recover_vm("web1", from_node="node9")
+        assert (caught.value.code, caught.value.field) == (Code.NOT_FOUND, "from_node")
+
+        old.unlink()
+        planned = await asyncio.to_thread(task, check=True)
+        assert planned["msg"].startswith("web1 would be recovered on node2, from a copy that is ")
+        assert (await client.vm("web1")).node == "node1"
+        done = await typed("recover", "web1")
+        assert done.stdout.startswith("web1 is running on node2, from its copy of 20"), done.stderr
+        assert done.stdout.endswith(" old: what it wrote on node1 after that is lost\n")
+        assert "node1 has lost the root disk" in done.stderr
+        assert content.Content(new).blocks() == blocks
+
+        assert not (await asyncio.to_thread(task))["changed"]
+        for node in ("", "node2"):
+            assert not (await client.recover_vm("web1", node, host_is_off=True)).changed
+        await client.delete_vm("web1", force=True)
+        await client.wait_vm("web1", [WaitCondition.ABSENT])
+
+
+@pytest.mark.long
+async def test_a_dead_host_takes_a_word_and_keeps_the_disk_when_it_is_back() -> None:
+    with scratch_directory() as root:
+        async with Cluster(root, prelude=SOON) as cluster:
+            typed = partial(asyncio.to_thread, command, cluster.endpoint("n2"))
+            async with AsyncClient(cluster.endpoint("n2")) as client:
+                vm = await made(client, root, "n1", Protect(copies=2, every_seconds=1))
+                await copied(client, Layout(cluster.daemons["n1"].data_dir).vm(vm.uuid).disk, b"a")
+                await until(client, lambda seen: not seen.late)
+                await cluster.kill("n1")
+                refused = await typed("vm", "recover", "web1")
+                assert (refused.returncode, "--host-is-off says so" in refused.stderr) == (1, True)
+                done = await typed("vm", "recover", "web1", "--node", "n3", "--host-is-off")
+                assert done.stdout.startswith("web1 is running on n3, "), done.stderr
+                assert "host_is_off=n1" in (await typed("audit", "list", "-o", "json")).stdout
+
+                await cluster.begin("n1")
+                while not (old := (await client.old_disks())[0]).paths:
+                    await asyncio.sleep(0.1)  # a list is asked for, not sent
+                assert old.paths[0] in (await typed("vm", "old-disk", "list")).stdout
+                assert "blixard vm old-disk list" in (await typed("status")).stdout
+                deleted = await typed("vm", "old-disk", "delete", old.id, "--yes")
+                assert deleted.stdout == f"old disk {old.id} is deleted\n"
+                assert not Path(old.paths[0]).parent.exists()
+
+                await cluster.kill("n3")
+                refused = await typed("cluster", "remove", "n3", "--yes")
+                assert "these VMs would stay" in refused.stderr
+                removed = await typed(
+                    "cluster", "remove", "n3", "--data-lost", "--yes", "-o", "json"
+                )
+                assert json.loads(removed.stdout)["kept"] == ["web1"]
+                await client.wait_vm("web1", [WaitCondition.STOPPED])
+
+
+@pytest.mark.long
+async def test_a_holder_that_is_killed_at_any_step_goes_on_with_the_same_copy() -> None:
+    with scratch_directory() as root:
+        steps = root / "steps"
+        prelude = ENDS_AT_A_STEP.format(steps=str(steps))
+        async with (
+            Cluster(root, prelude=prelude) as cluster,
+            AsyncClient(list(cluster.endpoints().values())) as client,
+        ):
+            vm = await made(client, root, "n1", EVERY_SECOND)
+
+            def disk() -> Path:
+                return Layout(cluster.daemons[vm.node].data_dir).vm(vm.uuid).disk
+
+            for number in range(100):
+                vm, blocks = await copied(client, disk(), bytes([number + 1]) * MIB)
+                disk().unlink()
+                steps.write_text(str(number))
+                async with asyncio.TaskGroup() as group:
+                    recovering = group.create_task(_recovered(client, vm.node))
+                    killed = await _started_again(cluster, recovering)
+                vm = recovering.result()
+                assert content.Content(disk()).blocks() == blocks, f"at step {number}"
+                if not killed:
+                    break
+            assert 3 < number < 99
+
+
+async def _recovered(client: AsyncClient, node: str) -> Vm:
+    await client.recover_vm("web1", from_node=node)
+    await client.wait_vm("web1", [WaitCondition.RUNNING])
+    return await client.vm("web1")
+
+
+async def _started_again(cluster: Cluster, work: asyncio.Task[Vm]) -> bool:
+    """Start whoever ends until the work is done; whether somebody did."""
+    killed = False
+    while not (await asyncio.wait({work}, timeout=0.1))[0]:
+        for name in cluster.names:
+            if not cluster.runs(name):
+                killed = True
+                await cluster.begin(name)
+    return killed
