@@ -24,6 +24,7 @@ BENCHMARKS: Mapping[str, str] = {
     "ansible": "bench.ansible_loop",
     "ansible_200": "bench.ansible_200",
     "api": "bench.api",
+    "backup": "bench.backup",
     "convert": "bench.convert",
     "daemon": "bench.daemon",
     "delta": "bench.delta",

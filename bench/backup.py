@@ -1,0 +1,178 @@
+"""A backup of 10 GB of which 1% has changed, beside restic and qemu-img convert on the same file.
+
+The disk is a volume of a running guest, all of it written, and half of it compresses. Before each
+round the guest overwrites 1% with random bytes: 1 MiB at a time, anywhere at a multiple of 4 KiB.
+
+- ours: BackupVm through the daemon, with the freeze and the checkpoint, until it is on the disk;
+- restic: ``restic backup FILE`` into a repository that has the round before;
+- convert: ``qemu-img convert -O qcow2`` and ``sync``.
+
+Bytes are what the store, the repository and the copy take more than before. Neither peer could
+read the disk of a guest that writes. In the end the last backup is restored and compared.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import shutil
+import statistics
+import subprocess
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.report import CannotMeasure, Progress, Report, Target
+from blixard.client.blocking import Client
+from blixard.model.errors import BlixardError
+from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
+from blixard.vm.layout import Layout
+from tests.support.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
+from tests.support.leftovers import remove_domains
+
+MIB = 2**20
+NAME = "bench-backup"
+PEERS = ("restic", "convert")
+ROOM = 3.5
+"""So many times the disk's size is needed."""
+_TEXT = b"a line such as logs and tables have many of, and which packs well\n".ljust(128) * 256
+
+
+class Taken(NamedTuple):
+    """What one backup took."""
+
+    seconds: float
+    bytes: float
+
+
+def run(*, quick: bool, progress: Progress) -> Report:
+    """See the module."""
+    runs, mebibytes = (3, 954) if quick else (3, 9537)
+    try:
+        versions = {"restic": _said("restic", "version"), "qemu-img": _said("qemu-img", "-V")}
+        with scratch_directory() as root:
+            if shutil.disk_usage(root).free < ROOM * mebibytes * MIB:
+                raise CannotMeasure(f"{root} has less than {ROOM * mebibytes:.0f} MiB free")
+            settings = {"vm.backend": "libvirt", "backup.stores": f"bench={root}/store"}
+            daemon = DaemonProcess(root, name="bench", settings=settings)
+            try:
+                daemon.start()
+                with Client(daemon.endpoint) as client:
+                    race = _Race(client, daemon, mebibytes, progress)
+                    first = race.round(("ours", "restic"))
+                    rounds = [race.changed(number) for number in range(runs)]
+                    restore_seconds = race.restored()
+            finally:
+                daemon.close()
+                remove_domains(daemon.data_dir)
+    except OSError as error:
+        raise CannotMeasure(f"{error.filename}: {error.strerror}") from error
+    except (BlixardError, DaemonFailed, subprocess.CalledProcessError) as error:
+        raise CannotMeasure(str(error)) from error
+    results: dict[str, object] = {"disk_mib": mebibytes, "restore_seconds": restore_seconds}
+    targets = []
+    for what in Taken._fields:
+        every = {side: [getattr(one[side], what) for one in rounds] for side in rounds[0]}
+        median = {side: statistics.median(values) for side, values in every.items()}
+        results |= {f"first_{side}_{what}": getattr(one, what) for side, one in first.items()}
+        results |= {f"{side}_{what}": value for side, value in median.items()}
+        results |= {f"{side}_{what}_all": values for side, values in every.items()}
+        ratio = median["ours"] / min(median[peer] for peer in PEERS)
+        words = f"{what} of ours over those of the better peer"
+        targets.append(Target(what=words, value=ratio, op="<=", target=1.0))
+    return Report(name="backup", runs=runs, versions=versions, results=results, targets=tuple(targets))
+
+
+class _Race:
+    """A running guest with its volume, an empty store and an empty repository."""
+
+    def __init__(
+        self, client: Client, daemon: DaemonProcess, mebibytes: int, progress: Progress
+    ) -> None:
+        self._client, self._mebibytes, self._progress = client, mebibytes, progress
+        self._root, self._files = daemon.root, Layout(daemon.data_dir)
+        progress("making the disk")
+        image = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
+        image.parent.mkdir(parents=True, exist_ok=True)
+        _said(str(ROOT / "scripts" / "guest-image"), str(image))
+        client.upload_image(image, "tiny", "1")
+        disks = (DiskSpec(volume="data", size_mib=mebibytes),)
+        spec = VmSpec(name=NAME, image="tiny", vcpus=1, memory_mib=256, disks=disks)
+        client.create_vm(spec, power=Power.STOPPED)
+        client.wait_vm(NAME, [WaitCondition.DEFINED])
+        self._disk = self._files.volume(client.volume("data").uuid)
+        self._fill()
+        client.start_vm(NAME)
+        client.wait_vm(NAME, [WaitCondition.AGENT])
+        client.init_vm_backup_store()
+        self._restic("init")
+
+    def changed(self, number: int) -> dict[str, Taken]:
+        """A round after the guest has changed 1%."""
+        draw, pages = random.Random(number), (self._mebibytes - 1) * 256
+        places = " ".join(str(draw.randrange(pages)) for _ in range(round(self._mebibytes / 100)))
+        write = "dd if=/dev/urandom of=$disk bs=4096 count=256 seek=$at conv=notrunc"
+        disk = "/dev/$(basename $(dirname $(grep -lx data /sys/block/*/serial)))"
+        script = f"disk={disk}; test -b $disk; for at in {places}; do {write}; done; sync"
+        *_, last = self._client.exec_vm(NAME, ["sh", "-ec", script], timeout_seconds=900)
+        if last.exit_code:
+            raise CannotMeasure(f"the guest could not write: it ended with {last.exit_code}")
+        return self.round(("ours", *PEERS))
+
+    def round(self, sides: tuple[str, ...]) -> dict[str, Taken]:
+        """Each in turn."""
+        copy = self._root / "copy"
+        copy.mkdir()
+        convert = 'qemu-img convert -U -f qcow2 -O qcow2 "$0" "$1"; sync "$1"'
+        ways: dict[str, tuple[Callable[[], object], str]] = {
+            "ours": (partial(self._client.backup_vm, NAME), "store"),
+            "restic": (partial(self._restic, "backup", str(self._disk)), "restic"),
+            "convert": (partial(_said, "sh", "-ec", convert, str(self._disk), f"{copy}/out"), "copy"),
+        }
+        taken = {side: _taken(ways[side][0], self._root / ways[side][1]) for side in sides}
+        shutil.rmtree(copy)
+        self._progress(
+            ", ".join(f"{s}: {t.seconds:.2f} s, {t.bytes / MIB:.1f} MiB" for s, t in taken.items())
+        )
+        return taken
+
+    def restored(self) -> float:
+        """How long it takes to restore the last backup, which has to be the disk."""
+        shutil.rmtree(self._root / "restic")
+        begun = time.perf_counter()
+        vm = self._client.restore_vm(NAME, new_name=f"{NAME}-back")
+        seconds = time.perf_counter() - begun
+        back = self._files.volume(self._client.volume(vm.spec.disks[0].volume).uuid)
+        _said("qemu-img", "compare", "-U", str(self._disk), str(back))
+        return seconds
+
+    def _fill(self) -> None:
+        raw = self._root / "disk.raw"
+        with raw.open("wb") as file:
+            for _ in range(self._mebibytes * 16):
+                file.write(os.urandom(len(_TEXT)) + _TEXT)
+        _said("qemu-img", "convert", "-n", "-f", "raw", "-O", "qcow2", str(raw), str(self._disk))
+        raw.unlink()
+        _said("sync", str(self._disk))
+
+    def _restic(self, *words: str) -> None:
+        root = self._root
+        where = ("--repo", f"{root}/restic", "--cache-dir", f"{root}/restic-cache")
+        _said("restic", *where, "--password-command", "echo bench", *words)
+
+
+def _taken(work: Callable[[], object], directory: Path) -> Taken:
+    before, begun = _bytes(directory), time.perf_counter()
+    work()
+    return Taken(time.perf_counter() - begun, _bytes(directory) - before)
+
+
+def _bytes(directory: Path) -> int:
+    return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
+
+
+def _said(*words: str) -> str:
+    done = subprocess.run(words, check=True, capture_output=True, text=True)
+    return done.stdout.partition("\n")[0]
