@@ -1,0 +1,186 @@
+"""Backups through daemons: by the command, of a VM that moves, and under kill -9."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.cli.main import main
+from blixard.client import Client
+from blixard.client.aio import AsyncClient
+from blixard.client.retry import RetryPolicy
+from blixard.config import settings as s
+from blixard.daemon.wiring import Daemon
+from blixard.model.errors import BlixardError
+from blixard.model.operation import OperationState
+from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
+from blixard.vm.fake import content
+from blixard.vm.layout import Layout
+from tests.backups.test_taking import Stuck
+from tests.conftest import Daemons
+from tests.daemon.test_moves import settings
+from tests.support.daemon import scratch_directory
+from tests.support.founder import Founder
+from tests.support.tasks import begin
+from tests.support.vm_backups import BLOCK, files_of, noise
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def root() -> AsyncIterator[Path]:
+    """Of two nodes that share the store nas, and have a store local each; web1 runs on node1."""
+    with scratch_directory() as root:
+
+        def with_stores(name: str, **cluster: object) -> s.Settings:
+            stores = {"nas": str(root / "nas"), "local": str(root / name / "local")}
+            return replace(settings(root, name, **cluster), backup=s.Backup(stores=stores))
+
+        first = Founder(root, settings=with_stores("node1"))
+        await first.start()
+        token = root / "token"
+        token.write_text(await first.token())
+        token.chmod(0o600)
+        second = Daemon(with_stores("node2", join=(first.address(),), join_token_file=str(token)))
+        await second.start()
+        (root / "disk.img").write_bytes(noise("image"))
+        async with AsyncClient(f"unix://{root}/node1/api.sock") as client:
+            await client.upload_image(root / "disk.img", "tiny", "1")
+            spec = VmSpec(name="web1", image="tiny", memory_mib=64, labels={"team": "shop"})
+            await client.create_vm(spec, power=Power.RUNNING, on_node="node1")
+            await client.wait_vm("web1", [WaitCondition.RUNNING])
+        yield root
+        await second.stop()
+        await first.daemon.stop()
+
+
+async def test_a_backup_follows_its_vm(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with AsyncClient(f"unix://{root}/node1/api.sock") as client:
+        await client.init_vm_backup_store("nas")
+        uuid = (await client.backup_vm("web1", store="nas")).uuid
+        here, there = (Layout(root / name / "data").vm(uuid).disk for name in ("node1", "node2"))
+        content.write(here, BLOCK, noise("before the move"))
+        stuck = Stuck(monkeypatch)
+        taking = begin(client.backup_vm("web1", store="nas"))
+        await stuck.reached.wait()
+        drain = await client.drain_node("node1")
+        assert drain.operation is not None
+        assert (await client.wait_operation(drain.operation.id)).state is OperationState.COMPLETED
+        stuck.free.set()
+        backup = await taking
+        assert (backup.node, backup.incremental, backup.read_bytes) == ("node2", True, BLOCK)
+        copy = await client.restore_vm("web1", store="nas", new_name="copy")
+        await client.wait_vm("copy", [WaitCondition.DEFINED])
+        restored = content.Content(there.parent.with_name(copy.uuid) / there.name)
+        assert restored.blocks() == content.Content(there).blocks()
+
+
+async def test_the_command(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    async def run(words: str, code: int = 0) -> str:
+        """At the node that does not have the VM."""
+        capsys.readouterr()
+        arguments = ["--endpoint", f"unix://{root}/node2/api.sock", *words.split()]
+        ended, (out, err) = await asyncio.to_thread(main, arguments), capsys.readouterr()
+        assert ended == code, (out, err)
+        logged = re.compile(r"^[0-9-]{10} [0-9:]{8} \[.*\n", re.MULTILINE)  # by these daemons
+        return logged.sub("", out) + err * bool(code)
+
+    assert "missing: one of local, nas" in await run("vm backup web1", 1)
+    assert "'blixard vm backup init local'" in await run("vm backup web1 --store local", 1)
+    assert "is a store now" in await run("vm backup init local --node node1")
+    assert "has no blixard-store.json" in await run("vm backup stores")
+    assert "is in store local: 0 B read" in await run("vm backup --label team=shop --store local")
+    assert "of changes read" in await run("vm backup create --all --store local")
+    assert "no VM has the label team=shob" in await run("vm backup --label team=shob", 1)
+    assert "web1 is in store local" in await run("vm backup web1 nope --store local --full", 1)
+    first, _, last = json.loads(await run("vm backup list web1 --store local -o json"))
+    assert first["id"] in await run("vm backup list --store local --node node1")
+    assert "--replace gives" in await run("vm backup restore web1 --store local", 1)
+    assert "blixard vm stop web1" in await run(
+        "vm backup restore web1 --store local --replace -y", 1
+    )
+    await run("vm stop web1")
+    done = await run(f"vm backup restore web1 {first['id']} --store local --replace --start -y")
+    assert done.endswith("web1 is running on node1\n")
+    assert "freed" in await run(f"vm backup delete web1 {first['id']} --store local --yes")
+    assert f"{last['id']} of web1 is whole" in await run("vm backup verify web1 --store local")
+    for pack in files_of(root / "node1" / "local", "packs"):
+        pack.unlink()
+    assert "its image are missing or damaged" in await run("vm backup verify web1 --store local", 1)
+
+
+KILLED_AT = """
+import os, signal, pathlib
+left = pathlib.Path({path!r})
+def killing(real):
+    def call(*arguments, **more):
+        if left.exists() and any(part in str(arguments[0]) for part in ("/store/", "/restor")):
+            if not (count := int(left.read_text())):
+                left.unlink()
+                os.kill(os.getpid(), signal.SIGKILL)
+            left.write_text(str(count - 1))
+        return real(*arguments, **more)
+    return call
+for name in ("rename", "link", "unlink", "mkdir"):
+    setattr(os, name, killing(getattr(os, name)))
+import blixard.backups.packs, blixard.vm.staging
+blixard.backups.packs.PACK_BYTES, blixard.vm.staging.STALE_SECONDS = 200_000, 0
+"""
+"""Ends the daemon before one of its changes to the store, or to the files of a restore."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("work", ["backup", "restore", "delete"])
+def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> None:
+    left, store = tmp_path / "left", tmp_path / "store"
+    daemon = daemons(
+        settings={"backup.stores": f"nas={store}"}, prelude=KILLED_AT.format(path=str(left))
+    )
+    daemon.start()
+    (tmp_path / "image").write_bytes(noise("image"))
+    files = Layout(daemon.data_dir)
+    with Client(daemon.endpoint, retry=RetryPolicy(attempts=1)) as client:
+        client.upload_image(tmp_path / "image", "tiny", "1")
+        spec = VmSpec(name="web1", image="tiny", disk_mib=8, disks=(DiskSpec("data", 8),))
+        uuid = client.create_vm(spec, power=Power.STOPPED).uuid
+        client.init_vm_backup_store()
+
+        def paths() -> list[Path]:
+            client.wait_vm("web1", [WaitCondition.DEFINED])
+            return [files.vm(uuid).disk, files.volume(client.volume("data").uuid)]
+
+        def written(seed: object, blocks: int = 4) -> list[object]:
+            for number, path in enumerate(paths()):
+                content.write(path, 0, noise((seed, number), blocks * BLOCK))
+            return [content.Content(path).blocks() for path in paths()]
+
+        for step in range(100):
+            then, old = written(step), client.backup_vm("web1")
+            now = written(("later", step), 2)
+            if work == "delete":
+                client.backup_vm("web1")
+            left.write_text(str(step))
+            try:
+                if work == "backup":
+                    client.backup_vm("web1")
+                elif work == "delete":
+                    client.delete_vm_backups([old.id])
+                else:
+                    client.restore_vm("web1", replace=True)
+                    paths()
+                break
+            except BlixardError:
+                assert daemon.wait() == -9
+            daemon.start()
+            assert [content.Content(path).blocks() for path in paths()] in (then, now)
+            assert not any(item.problem for item in client.verify_vm_backups())
+            client.delete_vm_backups([one.id for one in client.vm_backups()])
+            assert [path.name for path in files_of(store, "")] == ["blixard-store.json"]
+            assert (len(list(files.vms.iterdir())), len(list(files.volumes.iterdir()))) == (1, 1)
+    assert 3 < step < 99

@@ -1,0 +1,88 @@
+"""A store that version 0.10.0 wrote, which every later one has to restore; and copies."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from blixard.backups import directory
+from blixard.vm.fake.content import Content
+from tests.support.node import InProcessNode
+from tests.support.vm_backups import (
+    back_up,
+    disk,
+    disks,
+    listed,
+    restore,
+    store_of,
+    verdicts,
+    volume,
+)
+
+KEPT = Path(__file__).with_name("store-1")
+TEXT = b"what the guest wrote\n" * 5000
+
+
+async def test_format_1(tmp_path: Path) -> None:
+    node = InProcessNode(tmp_path)
+    node.with_backups(str(tmp_path / "backups"), old_keys=(str(tmp_path / "old.key"),))
+    shutil.copytree(KEPT, store_of(node))
+    (tmp_path / "old.key").touch(0o600)
+    (tmp_path / "old.key").write_text(f"blixard-secrets-key-1 {'A' * 43}=\n")
+    await node.start()
+    try:
+        first, second = (await listed(node)).backups
+        assert await verdicts(node) == {first.id: "", second.id: ""}
+        await restore(node, keep_identity=True)
+        vm = node.vm("web1")
+        assert (vm.uuid, vm.spec.labels, vm.spec.vcpus) == (first.uuid, {"team": "shop"}, 2)
+        secrets = node.pipeline.core.secrets
+        assert vm.user_data_fingerprint == secrets.fingerprint("#cloud-config\n")
+        assert vm.image_sha256 == hashlib.sha256(b"boot" * 40_000).hexdigest()
+        root, data = Content(disk(node)), Content(volume(node, "data"))
+        assert root.read(65_532, 8) == b"\0\0\0\0boot"
+        assert root.read(20 << 20, len(TEXT)) == TEXT
+        assert data.read(512, 32) == hashlib.sha256(b"second").digest()
+    finally:
+        await node.stop()
+
+
+COPIES = {
+    "restic": """restic init --repo repo
+        restic --repo repo backup --exclude "$0/work" "$0"
+        rm -r "$0"
+        restic --repo repo restore latest --target /""",
+    "rclone": """rclone copy "$0" copy --include '/backups/**'
+        rclone copy "$0" copy --exclude '/work/**' --exclude '/backups/**'
+        rm -r "$0"
+        rclone copy copy "$0"
+        """,
+}
+"""As docs/backups.md has them."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("tool", COPIES)
+async def test_a_copy_of_a_store_is_a_store(node: InProcessNode, tmp_path: Path, tool: str) -> None:
+    backup = await back_up(node)
+    await asyncio.to_thread(
+        subprocess.run,
+        ["sh", "-ec", COPIES[tool], store_of(node)],
+        cwd=tmp_path,
+        env={"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), "RESTIC_PASSWORD": "test"},
+        check=True,
+    )
+    assert {path.name for path in store_of(node).iterdir()} == {
+        "backups",
+        "packs",
+        directory.MARKER,
+    }
+    assert await verdicts(node) == {backup.id: ""}
+    await restore(node, new_name="copy")
+    assert disks(node, "copy") == disks(node)
+    assert (await back_up(node)).incremental
