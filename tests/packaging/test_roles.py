@@ -50,6 +50,26 @@ def test_settings_of_every_kind_arrive(tmp_path: Path) -> None:
     assert tomllib.loads(written.read_text()) == SETTINGS
 
 
+@pytest.mark.programs
+def test_the_unit_is_opened_for_stores_that_it_would_close(tmp_path: Path) -> None:
+    written, variables = tmp_path / "backups.conf", tmp_path / "variables.json"
+    stores = {"nas": "/mnt/nas", "here": "/var/backups/für 100%", "other": "/optional"}
+    variables.write_text(json.dumps({"blixard_settings": {"backup": {"stores": stores}}}))
+    source = ROLES / "node" / "templates" / "backups.conf.j2"
+    subprocess.run(
+        [
+            *(Path(sys.executable).with_name("ansible"), "localhost", "--connection=local"),
+            *("--module-name=ansible.builtin.template", f"--args=src={source} dest={written}"),
+            *(f"--extra-vars=@{ROLES}/node/vars/main.yml", f"--extra-vars=@{variables}"),
+        ],
+        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+        cwd=tmp_path,
+        check=True,
+    )
+    lines = written.read_text().splitlines()
+    assert lines[1:] == ["[Service]", 'ReadWritePaths="-/var/backups/für 100%%"']
+
+
 def test_a_play_goes_on_when_the_daemon_serves(daemon: DaemonProcess, tmp_path: Path) -> None:
     play = tmp_path / "play.yml"
     variables = {"blixard_socket": str(daemon.run_dir / "api.sock")}

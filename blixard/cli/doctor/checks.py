@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
+from blixard.cli.doctor.backup_stores import backup_stores
 from blixard.cli.doctor.clocks import clock, clocks
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guest_logs import judge as judge_guest_logs
@@ -37,6 +38,7 @@ def judge(facts: Facts) -> tuple[Finding, ...]:
         ports,
         storage,
         direct_io,
+        backup_stores,
         certificate,
         clock,
         clocks,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -117,6 +118,13 @@ async def _members(client: AsyncClient) -> tuple[Member, ...]:
         return ()
 
 
+async def _with_stores(client: AsyncClient, daemon: Daemon) -> Daemon:
+    try:
+        return replace(daemon, stores=(await client.vm_backup_stores()).stores)
+    except BlixardError as error:  # as where a mount hangs
+        return replace(daemon, stores_problem=error.message)
+
+
 async def _daemon(session: Session, settings: Settings) -> Daemon:
     from blixard.client.aio import AsyncClient  # noqa: PLC0415
     from blixard.client.retry import RetryPolicy  # noqa: PLC0415
@@ -136,7 +144,8 @@ async def _daemon(session: Session, settings: Settings) -> Daemon:
         if not health.healthy:
             return Daemon(endpoint=endpoint, version="?", message=health.message, members=members)
         version = (await client.status()).version
-        return Daemon(endpoint=endpoint, version=version, healthy=True, members=members)
+        found = Daemon(endpoint=endpoint, version=version, healthy=True, members=members)
+        return await _with_stores(client, found) if settings.backup.stores else found
     except BlixardError as error:
         denied = error.code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}
         return Daemon(endpoint=endpoint, message=error.message, denied=denied)

@@ -8,6 +8,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from blixard.model.cluster import Member
+from blixard.model.vm_backup import VmBackupStore
 
 
 class Level(StrEnum):
@@ -88,6 +89,8 @@ class Daemon:
     message: str = ""  # why it is not healthy, or cannot be reached
     denied: bool = False
     members: tuple[Member, ...] = ()
+    stores: tuple[VmBackupStore, ...] = ()
+    stores_problem: str = ""  # why it does not say how they are
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -26,6 +26,7 @@ from blixard.cli.doctor.facts import (
     Wanted,
 )
 from blixard.model.cluster import Member, MemberClock
+from blixard.model.vm_backup import VmBackupStore
 
 SIX_HOURS_AHEAD = Member(name="b", clock=MemberClock(ahead_ms=21_600_000, wrong=True))
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -313,6 +314,19 @@ def test_clocks_that_agree_are_shown_with_their_offsets() -> None:
     findings = checks.judge(changed("daemon", members=members))
     (found,) = [one for one in findings if one.check == "clocks"]
     assert (found.level.value, found.message) == ("ok", "a +0.0 s, b unknown")
+
+
+def test_each_store_for_backups_has_a_line() -> None:
+    stores = (
+        VmBackupStore(name="nas", path="/mnt/nas", free_bytes=2 << 30),
+        VmBackupStore(name="small", path="/srv", free_bytes=1 << 20),
+        VmBackupStore(name="usb", path="/media/usb", problem="it is not mounted"),
+    )
+    found = [
+        one for one in checks.judge(changed("daemon", stores=stores)) if one.check == "backups"
+    ]
+    assert [one.level for one in found] == [Level.OK, Level.WARN, Level.WARN]
+    assert found[2].message == "it is not mounted"
 
 
 def test_lines_are_aligned_and_name_the_remedy() -> None:

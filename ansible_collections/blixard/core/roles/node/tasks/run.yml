@@ -16,6 +16,9 @@
   loop_control:
     label: "{{ item.value }}"
 
+- name: Let it write to its stores for backups
+  ansible.builtin.include_tasks: backups.yml
+
 - name: Let libvirt ask what may start here
   ansible.builtin.include_tasks: hook.yml
 

@@ -56,3 +56,9 @@ blixard_firewall_used: >-
   {{ blixard_firewall if blixard_firewall != 'auto'
      else ['firewalld', 'nftables'] | zip(blixard_firewalls.stdout_lines | select)
           | selectattr('1', 'eq', 'active') | map('first') | first | default('none') }}
+
+# The stores for backups that lie where the daemon's unit lets it write nothing.
+blixard_closed_stores: >-
+  {{ ((blixard_settings.backup | default({})).stores | default({})).values()
+     | select('match', '/(boot|etc|home|opt|root|usr|var/backups|var/spool)/') | list }}
+blixard_stores_unit: /etc/systemd/system/blixardd.service.d/backups.conf
