@@ -82,7 +82,9 @@ def run(*, quick: bool, progress: Progress) -> Report:
         ratio = median["ours"] / min(median[peer] for peer in PEERS)
         words = f"{what} of ours over those of the better peer"
         targets.append(Target(what=words, value=ratio, op="<=", target=1.0))
-    return Report(name="backup", runs=runs, versions=versions, results=results, targets=tuple(targets))
+    return Report(
+        name="backup", runs=runs, versions=versions, results=results, targets=tuple(targets)
+    )
 
 
 class _Race:
@@ -129,7 +131,10 @@ class _Race:
         ways: dict[str, tuple[Callable[[], object], str]] = {
             "ours": (partial(self._client.backup_vm, NAME), "store"),
             "restic": (partial(self._restic, "backup", str(self._disk)), "restic"),
-            "convert": (partial(_said, "sh", "-ec", convert, str(self._disk), f"{copy}/out"), "copy"),
+            "convert": (
+                partial(_said, "sh", "-ec", convert, str(self._disk), f"{copy}/out"),
+                "copy",
+            ),
         }
         taken = {side: _taken(ways[side][0], self._root / ways[side][1]) for side in sides}
         shutil.rmtree(copy)
