@@ -15,6 +15,7 @@ from blixard.images.layout import Layout
 from blixard.images.manifest import CHUNK_BYTES, Kind, Manifest, chunk_digest, decode, encode
 from blixard.images.reusing import SAMPLES, reuse
 from blixard.model.errors import BlixardError
+from blixard.model.transfer import Priority
 from tests.images.swarm.conftest import Lab
 
 OTHER = {Kind.SHA256: Kind.BLAKE3, Kind.BLAKE3: Kind.SHA256}
@@ -128,3 +129,23 @@ def test_the_chunks_of_zeros_are_found(tail: bytes) -> None:
     zeros, ones = bytes(CHUNK_BYTES), b"\1" * CHUNK_BYTES
     manifest = manifest_of(zeros + ones + zeros * 2 + tail, Kind.BLAKE3)
     assert list(manifest.zeros()) == list(filter(manifest.is_zero, range(manifest.count)))
+
+
+def test_only_what_nobody_reads_soon_leaves_the_page_cache(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab.add_holder("a")
+    advise, dropped = os.posix_fadvise, []
+
+    def noted(fd: int, offset: int, length: int, advice: int) -> None:
+        if advice == os.POSIX_FADV_DONTNEED:
+            dropped.append(length)
+        advise(fd, offset, length, advice)
+
+    monkeypatch.setattr(os, "posix_fadvise", noted)
+    order = replace(lab.order("a"), is_confirmed=True)
+    lab.add("boots").fetch(replace(order, priority=Priority.BOOT), lambda _: None)
+    lab.add("relays").fetch(replace(order, others=("other",)), lambda _: None)
+    assert not dropped
+    lab.add("alone").fetch(order, lambda _: None)
+    assert set(dropped) == {lab.manifest.size_bytes}
