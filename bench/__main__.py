@@ -37,6 +37,7 @@ BENCHMARKS: Mapping[str, str] = {
     "loss": "bench.loss",
     "place": "bench.place",
     "plan": "bench.plan",
+    "protect": "bench.protect",
     "memory": "bench.memory",
     "migrate": "bench.migrate",
     "quic_bulk": "bench.quic_bulk",

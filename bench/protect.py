@@ -1,0 +1,146 @@
+"""What a copy on another node costs: bytes on the wire, the guest's write rate, its longest stall.
+
+Two Linux guests that are alike take turns on one of two lab hosts. One is protected, one is not.
+
+- wire: the guest writes 20 MiB that do not compress. Counted is all that its host sends until the
+  copy has them, with the headers of packets and what members say to each other anyway.
+- rate: a guest overwrites 256 MiB again and again, as fast as it can. Each window is one interval
+  long and has one checkpoint, of all of that. Both hosts share this machine's processors and disk.
+- stall: the longest time between two finished writes, as the guest's kernel traces them, around a
+  checkpoint. The other guest gets an incremental ``virsh backup-begin`` into files beside its own.
+  The guests have no file system to freeze, which virsh would not do.
+"""
+
+from __future__ import annotations
+
+import statistics
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from bench.migrate_hosts import NAMES, Hosts, sent_bytes, two_hosts
+from bench.protect_guests import IMAGE, MIB, Plain, Protected
+from bench.report import CannotMeasure, Progress, Report, Target
+from blixard.model.errors import BlixardError
+from tests.support.daemon import ROOT
+
+CASES = ("wire", "rate", "stall")
+CHANGED_MIB = 20
+WIRE_RATIO_MAX = 1.3
+RATE_RATIO_MIN = 0.9
+STALL_RATIO_MAX = 1.1
+STALL_WINDOW_SECONDS = 3.0
+
+Measured = tuple[dict[str, object], Target]
+
+
+def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
+    """See the module. `quick` has a quarter of the interval, and of what is overwritten in it."""
+    rounds = 3 if quick else 5
+    results: dict[str, object] = {}
+    targets: list[Target] = []
+    image = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
+    try:
+        image.parent.mkdir(parents=True, exist_ok=True)
+        subprocess.run([ROOT / "scripts" / "guest-image", image], check=True, capture_output=True)
+        with two_hosts(progress, 1) as hosts:
+            versions = hosts.versions
+            hosts.client.upload_image(image, *IMAGE.split(":"))
+            progress("starting two guests")
+            ours, plain = Protected(hosts, "protected"), Plain(hosts, "plain")
+            ours.prepare()
+            plain.prepare()
+            measures: dict[str, Callable[[], Measured]] = {
+                "wire": partial(_wire, hosts, ours, rounds, progress),
+                "rate": partial(_rate, ours, plain, rounds, 4 if quick else 1, progress),
+                "stall": partial(_stall, ours, plain, 3 * rounds, progress),
+            }
+            for case in cases:
+                figures, target = measures[case]()
+                results |= figures
+                targets.append(target)
+    except (AssertionError, OSError, BlixardError, subprocess.CalledProcessError) as error:
+        raise CannotMeasure(str(error)) from error
+    return Report(
+        name="protect", runs=rounds, versions=versions, results=results, targets=tuple(targets)
+    )
+
+
+def _wire(hosts: Hosts, ours: Protected, rounds: int, progress: Progress) -> Measured:
+    def renewal() -> tuple[int, float]:
+        before, began = sent_bytes(hosts.hosts[NAMES[0]]), time.monotonic()
+        ours.renew()
+        return sent_bytes(hosts.hosts[NAMES[0]]) - before, time.monotonic() - began
+
+    changed, unchanged = [], []
+    for number in range(rounds):
+        ours.write(CHANGED_MIB)
+        changed.append(renewal())
+        unchanged.append(renewal())
+        progress(f"wire, round {number}: {changed[-1][0]} bytes, then {unchanged[-1][0]}")
+    sent = statistics.median(count for count, _ in changed)
+    figures: dict[str, object] = {
+        "wire_bytes_median": sent,
+        "wire_seconds_median": statistics.median(seconds for _, seconds in changed),
+        "unchanged_bytes_median": statistics.median(count for count, _ in unchanged),
+    }
+    what = f"bytes on the wire over {CHANGED_MIB} MiB of changes"
+    return figures, Target(
+        what=what, value=sent / (CHANGED_MIB * MIB), op="<=", target=WIRE_RATIO_MAX
+    )
+
+
+def _rate(ours: Protected, plain: Plain, rounds: int, part: int, progress: Progress) -> Measured:
+    every, region_mib = 60 // part, 256 // part
+
+    def protected() -> float:
+        with ours.writing(region_mib):
+            rate = ours.rate(every - 1, partial(ours.set_interval, every))
+        ours.renew()  # or that would fall into the other side's window
+        return rate
+
+    def unprotected() -> float:
+        with plain.writing(region_mib):
+            return plain.rate(every - 1, lambda: None)
+
+    rates = _in_turn("rate, MiB/s", {"with": protected, "without": unprotected}, rounds, progress)
+    figures: dict[str, object] = {"rate_interval_seconds": every, "rate_region_mib": region_mib}
+    figures |= {f"rate_{side}_mib_per_second_all": all_ for side, all_ in rates.items()}
+    # Of neighbours in time, which have had about the same machine.
+    ratios = [mine / other for mine, other in zip(rates["with"], rates["without"], strict=True)]
+    what = "the guest's write rate with copies over that without"
+    return figures, Target(
+        what=what, value=statistics.median(ratios), op=">=", target=RATE_RATIO_MIN
+    )
+
+
+def _stall(ours: Protected, plain: Plain, rounds: int, progress: Progress) -> Measured:
+    window = STALL_WINDOW_SECONDS
+    plain.back_up()  # the first one is a full one
+    sides: dict[str, Callable[[], float]] = {
+        "ours": partial(ours.longest_stall_ms, CHANGED_MIB, window, ours.renew),
+        "virsh": partial(plain.longest_stall_ms, CHANGED_MIB, window, plain.back_up),
+        "neither": partial(plain.longest_stall_ms, CHANGED_MIB, window, lambda: None),
+    }
+    stalls = _in_turn("stall, ms", sides, rounds, progress)
+    medians = {side: statistics.median(all_) for side, all_ in stalls.items()}
+    figures: dict[str, object] = {f"stall_{side}_ms_median": ms for side, ms in medians.items()}
+    figures |= {f"stall_{side}_ms_all": all_ for side, all_ in stalls.items()}
+    what = "the guest's longest stall over that of virsh backup-begin"
+    return figures, Target(
+        what=what, value=medians["ours"] / medians["virsh"], op="<=", target=STALL_RATIO_MAX
+    )
+
+
+def _in_turn(
+    title: str, sides: dict[str, Callable[[], float]], rounds: int, progress: Progress
+) -> dict[str, list[float]]:
+    """Each side once a round; every other round begins at the other end."""
+    found: dict[str, list[float]] = {side: [] for side in sides}
+    for number in range(rounds):
+        for side in list(sides)[:: -1 if number % 2 else 1]:
+            found[side].append(round(sides[side](), 1))
+        said = ", ".join(f"{side} {all_[-1]}" for side, all_ in found.items())
+        progress(f"{title}, round {number}: {said}")
+    return found
