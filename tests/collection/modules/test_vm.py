@@ -72,3 +72,16 @@ def test_volumes_are_listed_by_their_vm(task: Task) -> None:
     task("volume", name="spare", size=1)
     assert [one["name"] for one in task("volume_info", vm="a")["volumes"]] == ["its"]
     assert [one["name"] for one in task("volume_info", name="spare")["volumes"]] == ["spare"]
+
+
+def test_protect_is_set_once_and_says_what_keeps_a_copy_from_coming(task: Task) -> None:
+    vm = task("vm", name="a", protect={"copies": 1, "every": "1m"}, **SMALL)["vm"]
+    assert vm["spec"]["protect"] == {"copies": 1, "every_seconds": 60}
+    assert vm["status"]["protection"]["late"]
+    assert vm["status"]["protection"]["message"] == "no other node can keep a copy"
+    assert not task("vm", name="a", protect={"every": 60})["changed"]
+    assert task("vm", fails=True, name="a", protect={"every": "2d"})["msg"].startswith(
+        "protect.every: "
+    )
+    assert task("vm", name="a", protect={"copies": 0})["vm"]["status"]["protection"] is None
+    assert not task("vm", name="a", protect={"copies": 0})["changed"]

@@ -1,0 +1,45 @@
+"""Copies on other nodes: from the options to the spec, and from the status to what is printed."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model.standby import Protect, Protection, Standby
+from tests.cli.conftest import Run
+from tests.support.memory_cluster import MemoryCluster
+
+CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1")
+
+
+async def test_an_update_changes_what_it_names_alone(run: Run, cluster: MemoryCluster) -> None:
+    await run(*CREATE, "--copy-every", "5m")
+    assert cluster.vms["web1"].spec.protect == Protect(copies=1, every_seconds=300)
+    await run("vm", "update", "web1", "--copies", "2")
+    await run("vm", "update", "web1", "--vcpus", "2")
+    assert cluster.vms["web1"].spec.protect == Protect(copies=2, every_seconds=300)
+    await run("vm", "update", "web1", "--copy-every", "30 s")
+    assert cluster.vms["web1"].spec.protect == Protect(copies=2, every_seconds=30)
+    refused = await run("vm", "update", "web1", "--copies", "4")
+    assert "protect.copies: 4 is out of range: 0 to 3 copies" in refused.err
+    refused = await run("vm", "update", "web1", "--copy-every", "2d")
+    assert "protect.every_seconds: 172800 is out of range" in refused.err
+
+
+async def test_copies_are_shown_with_their_age(run: Run, cluster: MemoryCluster) -> None:
+    await run(*CREATE, "--copies", "2", "--copy-every", "1m")
+    assert "COPY" not in (await run("vm", "list")).out
+    old = Standby(node="demo2", taken_at_ms=1, age_seconds=540, size_bytes=1 << 30, late=True)
+    seen = Protection(
+        copies=(old, Standby(node="demo3", late=True)),
+        taken_at_ms=1,
+        age_seconds=540,
+        late=True,
+        message="demo3: its disk is full",
+    )
+    vm = cluster.vms["web1"]
+    cluster.vms["web1"] = replace(vm, status=replace(vm.status, protection=seen))
+    assert "9 min on demo2 (late)" in (await run("vm", "list")).out
+    shown = (await run("vm", "show", "web1")).out
+    assert "2 copies, every 60 s" in shown
+    assert "demo2: 9 min old (late), 1.0 GiB; demo3: not whole yet" in shown
+    assert "demo3: its disk is full" in shown
