@@ -113,7 +113,7 @@ def actions(
             steps.append(
                 ("block-dirty-bitmap-merge", {"node": scratch, "target": CHANGES, "bitmaps": old})
             )
-        job = {"job-id": f"{scratch}-job", "device": disk.node, "target": scratch}
+        job = {"job-id": f"{scratch}-{checkpoint}", "device": disk.node, "target": scratch}
         steps.append(("blockdev-backup", {**job, "sync": "none"}))
     return [{"type": kind, "data": data} for kind, data in steps]
 
@@ -144,15 +144,18 @@ def end(domain: Any, place: Place) -> None:
 
     Raises UNAVAILABLE where the job does not end.
     """
+    # Listed first: a job that is cancelled under a server would have it tell of another moment.
+    ours = {job["id"] for job in ask_qemu(domain, "query-jobs") if job["id"].startswith(_OURS)}
     if place.here(place.socket).is_socket():  # another server is somebody else's
         _unless_gone(domain, "nbd-server-stop")
     until = time.monotonic() + _END_SECONDS
-    while jobs := [job for job in ask_qemu(domain, "query-jobs") if job["id"].startswith(_OURS)]:
+    while ours:
         if time.monotonic() > until:
             raise BlixardError(Code.UNAVAILABLE, f"the reading of {domain.name()} does not end")
-        for job in jobs:
-            _unless_gone(domain, "job-cancel", id=job["id"])
+        for job in ours:
+            _unless_gone(domain, "job-cancel", id=job)
         time.sleep(_ASK_AGAIN_SECONDS)  # this connection is its own, and hears of no events
+        ours &= {job["id"] for job in ask_qemu(domain, "query-jobs")}
     nodes = ask_qemu(domain, "query-named-block-nodes", flat=True)
     for node in nodes:
         if node["node-name"].startswith(_OURS):

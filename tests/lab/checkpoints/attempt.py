@@ -21,7 +21,7 @@ from tests.lab.moves.holding import DAEMON, LIBVIRTD
 from tests.lab.moves.host import Host
 from tests.lab.moves.stand import NAMES, Stand
 
-BURST_MIB = 96
+BURST_MIB = 48
 """More than a backup or a connection takes in before it waits."""
 
 
