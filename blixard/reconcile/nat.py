@@ -24,7 +24,9 @@ class Offer(NamedTuple):
 
 def on_nat(vms: Iterable[VmRecord]) -> list[VmRecord]:
     """Those with an interface on it."""
-    return [vm for vm in vms if any(nic.network == NAT_NETWORK for nic in vm.spec.nics)]
+    # At each change, for all of the node's: a generator for each VM would take most of the time.
+    found = {vm.uuid: vm for vm in vms for nic in vm.spec.nics if nic.network == NAT_NETWORK}
+    return list(found.values())
 
 
 def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Offer:

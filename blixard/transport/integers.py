@@ -6,6 +6,7 @@ otherwise hand in numbers that no other wire can carry.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
@@ -27,8 +28,17 @@ def check_integers(value: Value, path: str = "") -> None:
 
     :raises BlixardError: INVALID_ARGUMENT with the field's dotted path.
     """
-    for name, twin in descriptor(type(value).__name__).fields_by_name.items():
-        _check(getattr(value, name), twin, f"{path}.{name}" if path else name)
+    for name, twin in _with_integers(type(value).__name__):
+        if item := getattr(value, name):  # most are empty, or 0
+            _check(item, twin, f"{path}.{name}" if path else name)
+
+
+@cache
+def _with_integers(message: str) -> tuple[tuple[str, FieldDescriptor], ...]:
+    """The fields of a message that are integers, or may hold some."""
+    kinds = {*_RANGES, FieldDescriptor.CPPTYPE_MESSAGE}
+    fields = descriptor(message).fields_by_name.items()
+    return tuple((name, twin) for name, twin in fields if twin.cpp_type in kinds)
 
 
 def _check(item: Any, twin: FieldDescriptor, path: str) -> None:
