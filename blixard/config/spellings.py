@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from blixard.config.forms import FORMS, is_ip
-from blixard.config.keys import Key, Kind
+from blixard.config.keys import Key, Kind, parse_text
 from blixard.model import spelling
 
 _BY_UNIT: Mapping[str, Callable[[str], int]] = {
@@ -42,6 +42,8 @@ def respelled(key: Key, value: object) -> object:
         return _BY_UNIT[key.unit](value) if key.unit in _BY_UNIT else value
     if key.kind is Kind.BOOLEAN:
         return _BOOLEANS.get(value.strip().lower(), value)
+    if key.kind is Kind.TABLE:
+        return parse_text(key, value)
     return _text(key, value) if key.kind is Kind.STRING else value
 
 

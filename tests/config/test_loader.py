@@ -214,6 +214,7 @@ def test_a_setting_of_an_unknown_table_names_the_tables_that_there_are(file: Pat
         ("node.data_dir", '""'),
         ("node.group", '"a b"'),
         ("node.labels", '{ "a b" = "c" }'),
+        ("node.labels", '"rack"'),
         ("images.import_dirs", '["images"]'),
         ("tls.extra_names", '["a b"]'),
         ("tls.extra_names", '["10.0.0.256"]'),
@@ -291,6 +292,11 @@ def test_text_that_does_not_parse_is_refused(key: str, text: str) -> None:
     (found,) = problems(flags={key: text})
     assert found.startswith(f"command line: {key}: expected ")
     assert len(found) < 300
+
+
+def test_labels_in_a_file_may_be_written_as_in_a_flag(file: Path) -> None:
+    file.write_text('[node]\nlabels = "rack=a1, zone=b"\n')
+    assert load(file, {}, {}).settings.node.labels == {"rack": "a1", "zone": "b"}
 
 
 def test_short_variables_and_their_disagreement() -> None:
