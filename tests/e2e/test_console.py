@@ -27,12 +27,12 @@ SECONDS = 120.0
 class Person:
     """At a terminal on which ``blixard console`` runs."""
 
-    def __init__(self, endpoint: str, *arguments: str) -> None:
+    def __init__(self, endpoint: str, *arguments: str, name: str = NAME) -> None:
         self._outer, self._inner = pty.openpty()
         self._before = termios.tcgetattr(self._inner)
         self._ends = dict.fromkeys(("stdin", "stdout", "stderr"), self._inner)
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "blixard.cli", "console", NAME, *arguments],
+            [sys.executable, "-m", "blixard.cli", "console", name, *arguments],
             cwd=ROOT,
             env={**os.environ, "BLIXARD_ENDPOINT": endpoint},
             **self._ends,

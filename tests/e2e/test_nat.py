@@ -7,6 +7,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
@@ -54,8 +55,8 @@ class Inside(DaemonProcess):
         self.wait()
 
 
-@pytest.fixture
-def daemon() -> Iterator[Inside]:
+@contextmanager
+def daemon_inside() -> Iterator[Inside]:
     with scratch_directory() as root, libvirt_host() as host:
         host.inside("ip", "link", "set", "lo", "up")
         host.inside("ln", "-s", "/proc/self/fd", "/dev/fd")
@@ -66,6 +67,12 @@ def daemon() -> Iterator[Inside]:
             yield daemon
         finally:
             daemon.close()
+
+
+@pytest.fixture
+def daemon() -> Iterator[Inside]:
+    with daemon_inside() as made:
+        yield made
 
 
 def until(holds: Callable[[], bool], otherwise: str) -> None:
