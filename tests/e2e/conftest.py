@@ -36,9 +36,9 @@ def node() -> Iterator[DaemonProcess]:
         pytest.skip("qemu:///system cannot be opened on this host")
     remove_leftovers()  # a domain of a killed run would keep its name from this one
     with scratch_directory() as root:
-        daemon = DaemonProcess(
-            root, name="e2e1", settings={"vm.backend": "libvirt", "vm.accelerator": "tcg"}
-        )
+        settings = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
+        settings["backup.stores"] = f"nas={root}/nas"
+        daemon = DaemonProcess(root, name="e2e1", settings=settings)
         daemon.start()
         try:
             yield daemon
