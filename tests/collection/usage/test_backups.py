@@ -44,4 +44,7 @@ async def test_the_second_run_changes_nothing(
     in_place = ("-erestore_vm=db1", "-erestore_replace=true")
     assert [await run("restore", *check, *in_place) for check in (["--check"], [])] == [2, 2]
     await run("restore", "-erestore_vm=web9", code=2)
+    await client.create_snapshot("db1", "kept")
+    await client.wait_snapshot("db1", "kept")
+    assert await run("restore", *in_place, code=2) == 0
     assert set(await running(client)) == {"web1", "web2", "db1"}

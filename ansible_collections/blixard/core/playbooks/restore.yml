@@ -45,6 +45,11 @@
     - name: Make way for it
       when: restore_replace | bool and there.vms | length > 0
       block:
+        - name: Leave it running if its snapshots stand in the way
+          ansible.builtin.fail:
+            msg: "{{ restored_name }} has snapshots, which would go with its disks. Delete them first."
+          when: there.vms[0].snapshots | length > 0
+
         - name: Verify the backup while the VM still runs
           blixard.core.blixard_backup:
             name: "{{ restore_vm }}"
