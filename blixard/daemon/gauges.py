@@ -9,15 +9,12 @@ from contextlib import suppress
 
 from msgspec import UNSET
 
-from blixard.config.time_zones import zone_or_utc
 from blixard.consensus.raft.membership import Standing
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationRecord, OperationState
-from blixard.model.schedule import ScheduledVm
 from blixard.observability.metrics import Metrics
 from blixard.reconcile.clocks import Clocks
-from blixard.scheduler import backup_turns
 from blixard.services.certificates import described
 from blixard.services.core import Certificates
 from blixard.services.protection import age_seconds, is_late
@@ -69,19 +66,6 @@ def update_standing(
     for member in state.members.values():
         if (ahead_ms := clocks.ahead_ms(member.id)) is not None:
             metrics.node.clock_offset.labels(member.name).set(ahead_ms / 1000)
-
-
-async def update_schedules(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
-    """How the schedules of backups stand."""
-
-    def count() -> dict[str, list[ScheduledVm]]:
-        return {
-            name: list(backup_turns.standing(state, one, now_ms, zone_or_utc(one.spec.time_zone)))
-            for name, one in state.schedules.items()
-        }
-
-    # Apart from the loop: each schedule may look at all VMs.
-    metrics.schedules.set(await asyncio.to_thread(count) if state.schedules else {}, now_ms)
 
 
 async def update_host(metrics: Metrics, store: ImageStore, certificates: Certificates) -> None:

@@ -38,20 +38,14 @@ from blixard.daemon.bare import (
 )
 from blixard.daemon.description import describe
 from blixard.daemon.engines import make_engine
-from blixard.daemon.gauges import (
-    update_gauges,
-    update_host,
-    update_schedules,
-    update_standbys,
-    update_standing,
-)
+from blixard.daemon.gauges import update_gauges, update_host, update_standbys, update_standing
 from blixard.daemon.guest_access import GuestAccess
 from blixard.daemon.image_parts import make_fetcher, make_scrub, make_store
 from blixard.daemon.metered import MeteredConsensus
 from blixard.daemon.notify import notify
 from blixard.daemon.old_secrets import seal_old_secrets
 from blixard.daemon.presence import Presence
-from blixard.daemon.scheduling import schedule_loop
+from blixard.daemon.scheduling import schedule_loop, update_schedules
 from blixard.daemon.taking_part import Part
 from blixard.daemon.timekeeping import clocks_of, unix_ms
 from blixard.daemon.vm_work import VmWork

@@ -1,15 +1,21 @@
-"""The loop that takes a node's scheduled backups, joined to its stores and its policies."""
+"""Schedules on a node: their loop, joined to its stores and its policies, and their gauges."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 from blixard.config.settings import Settings
+from blixard.config.time_zones import zone_or_utc
 from blixard.model.command import Body
 from blixard.model.record import Outcome
+from blixard.model.schedule import ScheduledVm
+from blixard.observability.metrics import Metrics
 from blixard.reconcile.schedule_loop import ScheduleLoop, SchedulePorts
+from blixard.scheduler import backup_turns
 from blixard.services.pipeline import Pipeline
 from blixard.services.scheduled_backups import ScheduledBackups
+from blixard.state.cluster import ClusterState
 
 
 def schedule_loop(
@@ -30,3 +36,16 @@ def schedule_loop(
         at_once=settings.backup.scheduled_at_once,
     )
     return ScheduleLoop(ports, on_failure=on_failure)
+
+
+async def update_schedules(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
+    """How the schedules of backups stand."""
+
+    def count() -> dict[str, list[ScheduledVm]]:
+        return {
+            name: list(backup_turns.standing(state, one, now_ms, zone_or_utc(one.spec.time_zone)))
+            for name, one in state.schedules.items()
+        }
+
+    # Apart from the loop: each schedule may look at all VMs.
+    metrics.schedules.set(await asyncio.to_thread(count) if state.schedules else {}, now_ms)

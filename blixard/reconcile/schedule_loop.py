@@ -31,6 +31,8 @@ LOOK_SECONDS = 30.0
 """No later than that: nobody says that a clock was set."""
 LEAST_SECONDS = 0.2
 """No sooner than that: the state may change a thousand times a second."""
+REST = 20
+"""And so many times as long as a look took, which grows with the node's VMs."""
 AGAIN_SECONDS = 2.0
 """After a proposal that was not carried out."""
 
@@ -112,12 +114,14 @@ class ScheduleLoop:
                 self._news.set()
 
     async def _run(self) -> None:
+        steady = asyncio.get_running_loop().time
         while True:
             self._news.clear()
-            seconds = self._look() if self._ports.state().schedules else None
-            await asyncio.sleep(LEAST_SECONDS)
+            began = steady()
+            until = began + self._look() if self._ports.state().schedules else None
+            await asyncio.sleep(LEAST_SECONDS + min(LOOK_SECONDS, (steady() - began) * REST))
             with suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
+                async with asyncio.timeout_at(until):
                     await self._news.wait()
 
     def _look(self) -> float:
@@ -133,7 +137,7 @@ class ScheduleLoop:
                 seconds = min(seconds, (turn.from_ms - now_ms) / 1000)
             elif self._has_place(turn.vm.uuid):
                 self._begin(turn.vm.uuid, self._attempt(turn))
-        return max(0.0, seconds - LEAST_SECONDS)
+        return seconds
 
     def _has_place(self, uuid: str) -> bool:
         return uuid not in self._busy and len(self._busy) < self._ports.at_once
