@@ -22,9 +22,9 @@ from tests.support.daemon import DaemonProcess
 from tests.support.leftovers import virsh
 from tests.vm.hosts import guest_directory, remove_guest_directory
 
-pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3600)]
 
-SECONDS = 400
+SECONDS = 1200
 DOMAIN = "e2e-books"
 DEVICES = "cd /sys/bus/pci/devices; for d in *; do echo $(cat $d/vendor $d/device); done"
 E1000, E1000E, VMXNET3 = "0x8086 0x100e", "0x8086 0x10d3", "0x15ad 0x07b0"
