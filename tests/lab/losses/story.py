@@ -118,7 +118,8 @@ class Story:
         uuid = self._show("db1")["uuid"]
         self._type("vm", "stop", *VMS, "--force")
         self._bare_hosts()
-        key = "/root/old-secrets.key"
+        key = "/etc/blixard/old-secrets.key"
+        Host(self._lab, LOST).path(key).parent.mkdir(exist_ok=True)
         old_key = Host(self._lab, NAMES[0]).path("/var/lib/blixard/pki/secrets.key")
         shutil.copy(old_key, Host(self._lab, LOST).path(key))
         self._bootstrap(
