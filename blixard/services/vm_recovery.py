@@ -23,7 +23,7 @@ from blixard.services.core import Core, Decision, Request
 from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
 
-ANSWER_SECONDS = 15.0
+ANSWER_SECONDS = 45.0
 """How long a node has to look at a VM's disks, and to end its guest."""
 SILENCE_SECONDS = 45.0
 """So long it is waited for the leader to note that a node does not answer."""
@@ -151,16 +151,20 @@ async def _comes_about(core: Core, holds: Callable[[], bool]) -> bool:
 async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
     """What the VM's node says is lost. :raises BlixardError: UNAVAILABLE where it says nothing."""
     request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=end_guest)
-    try:
+    with suppress(TimeoutError):
         async with asyncio.timeout(ANSWER_SECONDS):
             if vm.node == core.node:
                 return (await _checked(core, request)).lost
-            reply = await core.ask(vm.node, request)
-    except TimeoutError as error:
-        why = f"no answer in {ANSWER_SECONDS:g} s"
-        raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0) from error
-    assert isinstance(reply, r.CheckVmDisksReply)
-    return reply.lost
+            while not why_unknown(core.state, vm.node):
+                try:
+                    reply = await core.ask(vm.node, request)
+                except BlixardError as error:  # a guest can take longer to end than one call may
+                    if error.code is not Code.DEADLINE_EXCEEDED:
+                        raise
+                else:
+                    assert isinstance(reply, r.CheckVmDisksReply)
+                    return reply.lost
+    raise BlixardError(Code.UNAVAILABLE, f"node {vm.node} has not answered", retry_after=1.0)
 
 
 async def check_vm_disks(ctx: Request, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from blixard.client.aio import AsyncClient
+from blixard.daemon.vm_work import VmWork
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import Protect
 from blixard.model.vm import Vm, WaitCondition
@@ -52,7 +53,18 @@ async def copied(client: AsyncClient, disk: Path, data: bytes) -> tuple[Vm, dict
     return vm, content.Content(disk).blocks()
 
 
-async def test_a_host_that_has_lost_the_disk_needs_no_word(root: Path) -> None:
+async def test_a_host_that_has_lost_the_disk_needs_no_word(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    end_guest, ended = VmWork.end_guest, []
+
+    async def too_slow_at_first(work: VmWork, uuid: str) -> None:
+        ended.append(uuid)
+        if len(ended) == 1:
+            raise BlixardError(Code.DEADLINE_EXCEEDED, "the call has taken too long")
+        await end_guest(work, uuid)
+
+    monkeypatch.setattr(VmWork, "end_guest", too_slow_at_first)
     endpoint = f"unix://{root}/node2/api.sock"
     typed = partial(asyncio.to_thread, command, endpoint, "vm")
     task = partial(result_of, "vm_recover", endpoint=endpoint, name="web1", from_node="node1")
@@ -66,10 +78,12 @@ async def test_a_host_that_has_lost_the_disk_needs_no_word(root: Path) -> None:
             await client.recover_vm("web1", from_node="node9")
         assert (caught.value.code, caught.value.field) == (Code.NOT_FOUND, "from_node")
 
+        await client.transfer_leadership("node2")
         old.unlink()
         planned = await asyncio.to_thread(task, check=True)
         assert planned["msg"].startswith("web1 would be recovered on node2, from a copy that is ")
         assert (await client.vm("web1")).node == "node1"
+        assert not ended, "a dry run ends no guest"
         done = await typed("recover", "web1")
         assert done.stdout.startswith("web1 is running on node2, from its copy of 20"), done.stderr
         assert done.stdout.endswith(" old: what it wrote on node1 after that is lost\n")
@@ -125,7 +139,7 @@ async def test_a_holder_that_is_killed_at_any_step_goes_on_with_the_same_copy() 
         prelude = ENDS_AT_A_STEP.format(steps=str(steps))
         async with (
             Cluster(root, prelude=prelude) as cluster,
-            AsyncClient(list(cluster.endpoints().values())) as client,
+            AsyncClient(list(cluster.endpoints.values())) as client,
         ):
             vm = await made(client, root, "n1", EVERY_SECOND)
 
