@@ -32,6 +32,7 @@ from blixard.vm.libvirt.agent import ANSWER_SECONDS
 from blixard.vm.libvirt.bitmaps import Survey, ask_qemu, went_off
 from blixard.vm.libvirt.definitions import mark_of
 from blixard.vm.libvirt.disks_xml import target
+from blixard.vm.libvirt.domain_xml import agent_state
 from blixard.vm.libvirt.errors import is_no_domain, is_no_metadata, is_no_snapshot, is_wrong_state
 from blixard.vm.libvirt.lookup import definition_of, look_up
 from blixard.vm.libvirt.saved import is_saved
@@ -45,6 +46,7 @@ TIMEOUT_SECONDS = 300.0
 
 _ELEMENT = libvirt.VIR_DOMAIN_METADATA_ELEMENT
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
+_HALTED_BY_A_DISK = [libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR]
 _END_SECONDS = 30.0
 _ASK_AGAIN_SECONDS = 0.05
 
@@ -123,7 +125,7 @@ def checkpoint(
     domain = _running(connect, place.uuid, owner, place.boot)
     actions = pulling.actions(found, name, since, incremental)
     try:
-        _note(domain, frozen=bool(_noted(domain)))
+        _note(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
         pulling.prepare(domain, found, place)
         began = _while_frozen(domain, lambda: ask_qemu(domain, "transaction", actions=actions))
         pulling.serve(domain, found, incremental)
@@ -230,6 +232,9 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path
         if end and noted is not None:
             _end_job(domain)
             pulling.end(domain, pulling.Place(uuid, domain.ID(), domain.name(), directory))
+            # A scratch file may have had no room. If it was the guest's own disk, it halts again.
+            if _noted(domain, "ran") and domain.state() == _HALTED_BY_A_DISK:
+                domain.resume()
             if not frozen:
                 domain.setMetadata(_ELEMENT, None, None, NAMESPACE, _LIVE)
     except libvirt.libvirtError:
@@ -270,19 +275,25 @@ def _parsed(xml: str) -> Element:
     return fromstring(xml)  # noqa: S314 - libvirtd's own answer
 
 
-def _noted(domain: Any) -> bool | None:
-    """Whether the note says that the guest may be frozen; None without one."""
+def _notes(domain: Any) -> dict[str, str] | None:
     try:
         text = domain.metadata(_ELEMENT, NAMESPACE, _LIVE)
     except libvirt.libvirtError as error:
         if is_no_metadata(error) or is_wrong_state(error):
             return None
         raise
-    return _parsed(text).get("frozen") == "yes"
+    return _parsed(text).attrib
 
 
-def _note(domain: Any, *, frozen: bool) -> None:
-    text = tostring(Element("copy", frozen="yes" if frozen else "no"), encoding="unicode")
+def _noted(domain: Any, what: str = "frozen") -> bool | None:
+    """Whether the note says that the guest may be frozen, or that it ran; None without one."""
+    notes = _notes(domain)
+    return None if notes is None else notes.get(what) == "yes"
+
+
+def _note(domain: Any, **news: bool) -> None:
+    notes = (_notes(domain) or {}) | {what: "yes" if so else "no" for what, so in news.items()}
+    text = tostring(Element("copy", notes), encoding="unicode")
     domain.setMetadata(_ELEMENT, text, "blixard-copy", NAMESPACE, _LIVE)
 
 
@@ -294,6 +305,8 @@ def _ask(domain: Any, command: str, seconds: int) -> str:
 def _is_thawed(domain: Any) -> bool:
     """Whether an agent answers, and nobody else has frozen the guest: it is theirs to thaw then."""
     if domain.state()[0] != libvirt.VIR_DOMAIN_RUNNING:
+        return False
+    if agent_state(domain.XMLDesc()) != "connected":  # libvirtd would log an error each time
         return False
     try:
         return '"thawed"' in _ask(domain, "guest-fsfreeze-status", ANSWER_SECONDS)
@@ -329,7 +342,7 @@ def _has_our_job(domain: Any) -> bool:
 
 def _end_job(domain: Any) -> None:
     """Returns when libvirt has let go of the files: it removes them at the very end."""
-    if not _has_our_job(domain):
+    if domain.jobInfo()[0] == libvirt.VIR_DOMAIN_JOB_NONE or not _has_our_job(domain):
         return
     try:
         domain.abortJob()

@@ -75,15 +75,16 @@ def filled(directory: Path, *, but_mib: int = 0) -> Iterator[None]:
     """Its file system is full. Blocks while that is frozen."""
     fd = os.open(directory, os.O_TMPFILE | os.O_WRONLY)
     try:
-        size, step = 0, 1 << 30
+        room = os.fstatvfs(fd)
+        size, step = 0, 0 if but_mib else 1 << 30
+        if but_mib:
+            os.posix_fallocate(fd, 0, room.f_bavail * room.f_frsize - (but_mib << 20))
         while step >= 4096:
             try:
                 os.posix_fallocate(fd, size, step)
                 size += step
             except OSError:
                 step //= 2
-        if but_mib:
-            os.ftruncate(fd, size - (but_mib << 20))
         yield
     finally:
         os.close(fd)
