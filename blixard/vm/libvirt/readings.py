@@ -133,22 +133,25 @@ class Readings:
     async def _take(
         self, uuid: str, chain: str, since: str, turn: Turn
     ) -> tuple[Reading, list[NbdReader]]:
-        def outdated(name: str, whole: bool) -> bool:
-            older = chain_of(name) == chain and name != since
-            return older or bitmap_files.broken(name, whole)
+        name = new_checkpoint(chain)
+
+        def outdated(bitmap: str, whole: bool) -> bool:
+            return chain_of(bitmap) == chain and bitmap not in {since, name}
 
         turn.undo.callback(self._read.pop, uuid, None)  # last: the files are free only then
         try:
             await self._jobs.prepare(uuid, turn)
-            found = await self._drop(uuid, outdated)
+            found = await self._drop(uuid, bitmap_files.broken)
             if found.saved:
                 raise not_to_copy(uuid, IS_SAVED)
-            name = new_checkpoint(chain)
             namings = await asyncio.to_thread(_namings, found, since, name)
             if found.boot is None:
+                for disk in found.written:
+                    await bitmap_files.drop(Path(disk.path), outdated)
                 quiesced, readers = True, await _at_rest(found, name, since, namings, turn)
             else:
                 quiesced, readers = await self._running(uuid, found, name, since, namings, turn)
+                await self._drop(uuid, outdated)  # not before: a refusal is to cost no chain
             state = await asyncio.to_thread(self._boot_state, uuid, found)
         except BaseException:
             await turn.end("it could not begin")  # before anybody else works on the domain
