@@ -45,7 +45,7 @@ async def check(daemon: DaemonProcess) -> list[str]:
     files = await asyncio.to_thread(stored, daemon)
     assert sorted(files) == recorded
     assert all(files.values())
-    assert sorted(one.name for one in (daemon.data_dir / "images/manifests").iterdir()) == recorded
+    assert sorted(one.stem for one in (daemon.data_dir / "images/manifests").iterdir()) == recorded
     assert not list((daemon.data_dir / "images" / "partial").iterdir())
     return recorded
 
