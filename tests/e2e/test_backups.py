@@ -15,7 +15,7 @@ from tests.support import tpm
 from tests.support.daemon import DaemonProcess, scratch_directory
 from tests.support.leftovers import remove_domains
 
-pytestmark = [pytest.mark.libvirt, pytest.mark.long]
+pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(1800)]
 
 NAME = "e2e-backup1"
 DATA = "/dev/$(basename $(dirname $(grep -lx data /sys/block/*/serial)))"
