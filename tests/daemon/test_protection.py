@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import shutil
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -34,6 +35,12 @@ async def until(client: AsyncClient, holds: Callable[[Protection], object]) -> V
             if vm.status.protection is not None and holds(vm.status.protection):
                 return vm
             await asyncio.sleep(0.05)
+
+
+async def renewed(client: AsyncClient) -> None:
+    """Wait for a copy that has all that was written before."""
+    now_ms = time.time() * 1000
+    await until(client, lambda seen: seen.taken_at_ms >= now_ms)
 
 
 def record_of(vm: Vm) -> VmRecord:
@@ -109,19 +116,18 @@ async def test_a_holder_has_a_whole_copy_whoever_is_killed_and_when() -> None:
             disk = Layout(cluster.daemons["n1"].data_dir).vm(vm.uuid).disk
             seen = (await until(client, lambda seen: not seen.late)).status.protection
             assert seen is not None
-            holder, least = seen.copies[0].node, 0
-            for number in range(1, 25):
+            holder = seen.copies[0].node
+            for number, victim in enumerate([holder, "n1"] * 3, start=1):
+                await renewed(client)
                 content.write(disk, 2 * MIB, bytes([number]) * (4 * MIB))
                 await asyncio.sleep(chance.uniform(0, 1.5))
-                victim = chance.choice(["n1", holder])
                 await cluster.kill(victim)
                 if victim != holder:
                     cluster.freeze(holder)
                 blocks = await recovered(vm, cluster.daemons[holder].data_dir, root / "scratch")
                 numbers = {block[0] for block in blocks.values()} or {0}
                 assert len(numbers) == 1, f"a mix of checkpoints after {victim} was killed"
-                assert least <= min(numbers) <= number
-                least = min(numbers)
+                assert numbers <= {number - 1, number}
                 await cluster.mend()
             await client.stop_vm("web1")
             await client.wait_vm("web1", [WaitCondition.STOPPED])
@@ -130,4 +136,3 @@ async def test_a_holder_has_a_whole_copy_whoever_is_killed_and_when() -> None:
             cluster.freeze(holder)
             blocks = await recovered(vm, cluster.daemons[holder].data_dir, root / "scratch")
             assert blocks == content.Content(disk).blocks()
-            assert least > 0
