@@ -13,7 +13,7 @@ from blixard.client.aio import AsyncClient
 from blixard.daemon.vm_work import VmWork
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import Protect
-from blixard.model.vm import Vm, WaitCondition
+from blixard.model.vm import Vm, VmState, WaitCondition
 from blixard.vm.fake import content
 from blixard.vm.layout import Layout
 from tests.collection.modules.conftest import result_of
@@ -31,11 +31,12 @@ import os, pathlib, re, signal
 steps = pathlib.Path({steps!r})
 def counted(work):
     def step(*arguments, **more):
-        if steps.exists() and re.search("/standby/|/vms/", str(arguments)):
-            left = int(steps.read_text())
-            steps.write_text(str(left - 1))
+        mine = steps.with_suffix(f".{{os.getpid()}}")
+        if re.search("/standby/|/vms/", str(arguments)) and mine.exists():
+            left = int(mine.read_text())
+            mine.write_text(str(left - 1))
             if not left:
-                steps.unlink()
+                mine.unlink()
                 os.kill(os.getpid(), signal.SIGKILL)
         return work(*arguments, **more)
     return step
@@ -149,29 +150,27 @@ async def test_a_holder_that_is_killed_at_any_step_goes_on_with_the_same_copy() 
             for number in range(100):
                 vm, blocks = await copied(client, disk(), bytes([number + 1]) * MIB)
                 disk().unlink()
-                steps.write_text(str(number))
+                holder = vm.status.protection.copies[0].node
+                left = steps.with_suffix(f".{cluster.daemons[holder].pid}")
+                left.write_text(str(number))
                 async with asyncio.TaskGroup() as group:
                     recovering = group.create_task(_recovered(client, vm.node))
-                    killed = await _started_again(cluster, recovering)
+                    while left.exists() and not recovering.done():
+                        await asyncio.wait({recovering}, timeout=0.1)
+                    if killed := not left.exists():
+                        await cluster.kill(holder)
+                        await cluster.begin(holder)
                 vm = recovering.result()
                 assert content.Content(disk()).blocks() == blocks, f"at step {number}"
                 if not killed:
+                    left.unlink()
                     break
             assert 3 < number < 99
 
 
 async def _recovered(client: AsyncClient, node: str) -> Vm:
     await client.recover_vm("web1", from_node=node)
-    await client.wait_vm("web1", [WaitCondition.RUNNING])
-    return await client.vm("web1")
-
-
-async def _started_again(cluster: Cluster, work: asyncio.Task[Vm]) -> bool:
-    """Start whoever ends until the work is done; whether somebody did."""
-    killed = False
-    while not (await asyncio.wait({work}, timeout=0.1))[0]:
-        for name in cluster.names:
-            if not cluster.runs(name):
-                killed = True
-                await cluster.begin(name)
-    return killed
+    while (vm := await client.vm("web1")).status.state is not VmState.RUNNING:
+        assert vm.status.state is not VmState.FAILED, vm.status.message
+        await asyncio.sleep(0.1)  # a wait would end where the holder is away for long
+    return vm
