@@ -37,6 +37,7 @@ from blixard.vm.qga.link import (
     Refused,
     not_connected,
     not_running,
+    once_thawed,
     parsed,
     silent,
 )
@@ -167,10 +168,14 @@ class LibvirtLink:
         if self._lost is not None:
             raise self._lost
         text = message(command, arguments)
-        try:
+
+        async def in_turn() -> T:
             async with self._turns.turn(self._uuid):
                 work = partial(self._ask, command, text, answer)
                 return await self._call(command, work, ANSWER_SECONDS)
+
+        try:
+            return await once_thawed(in_turn)
         except BlixardError as error:
             if error.code is Code.UNAVAILABLE:
                 self._lost = error

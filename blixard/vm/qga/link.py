@@ -5,9 +5,10 @@ Source: qga/qapi-schema.json of QEMU (guest-exec, guest-exec-status, guest-file-
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import binascii
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -24,6 +25,10 @@ socket (208 KiB) at once: it begins it anew where the buffer was full (seen with
 
 PIECE_BYTES = 48 * 1024
 """How much of a file goes into one message; base64 makes it a third longer."""
+
+THAW_SECONDS = 30.0
+"""How long a question waits for a guest whose file systems are frozen, as for a checkpoint."""
+_FROZEN = "the agent is in frozen state"
 
 
 class Link(Protocol):
@@ -50,7 +55,9 @@ class Refused(BlixardError):
     def __init__(self, name: str, command: str, reason: str) -> None:
         self.reason = told(reason)
         hint = ""
-        if "has not been found" in reason or "disabled" in reason:
+        if _FROZEN in reason:
+            hint = "; whoever has frozen the guest's file systems has not thawed them"
+        elif "has not been found" in reason or "disabled" in reason:
             hint = (
                 "; the guest's configuration of qemu-ga may not allow it: see block-rpcs and "
                 "allow-rpcs in its /etc/qemu/qemu-ga.conf or /etc/sysconfig/qemu-ga"
@@ -59,6 +66,19 @@ class Refused(BlixardError):
             Code.FAILED_PRECONDITION,
             f"the guest agent of {name} refused {command}: {self.reason}{hint}",
         )
+
+
+async def once_thawed(ask: Callable[[], Awaitable[T]]) -> T:
+    """The answer, asked for again while the guest is frozen: its agent does nothing meanwhile."""
+    now = asyncio.get_running_loop().time
+    until = now() + THAW_SECONDS
+    while True:
+        try:
+            return await ask()
+        except Refused as refused:
+            if _FROZEN not in refused.reason or now() >= until:
+                raise
+        await asyncio.sleep(0.1)  # an agent announces no thaw
 
 
 def not_connected(name: str) -> BlixardError:

@@ -63,7 +63,7 @@ class Story:
         for name, own in VMS.items():
             self._type(
                 *("vm", "create", name, "--image", "tiny", "--node", LOST, "--memory", "128MiB"),
-                *("--disk", "128MiB", "--copies", "1", "--copy-every", "10s", *own),
+                *("--disk", "128MiB", "--copies", "1", "--copy-every", "20s", *own),
             )
         self._inside("db1", f"mke2fs {_VOLUME} && mkdir /mnt && mount -t ext2 {_VOLUME} /mnt")
         for name in VMS:
