@@ -27,17 +27,19 @@ __all__ = ["root"]
 pytestmark = pytest.mark.slow
 EVERY_SECOND = Protect(copies=1, every_seconds=1)
 ENDS_AT_A_STEP = """
-import os, pathlib, re, signal
+import os, pathlib, re, signal, threading
+counting = threading.RLock()
 steps = pathlib.Path({steps!r})
 def counted(work):
     def step(*arguments, **more):
         mine = steps.with_suffix(f".{{os.getpid()}}")
-        if re.search("/standby/|/vms/", str(arguments)) and mine.exists():
-            left = int(mine.read_text())
-            mine.write_text(str(left - 1))
-            if not left:
-                mine.unlink()
-                os.kill(os.getpid(), signal.SIGKILL)
+        with counting:
+            if re.search("/standby/|/vms/", str(arguments)) and mine.exists():
+                left = int(mine.read_text())
+                mine.write_text(str(left - 1))
+                if not left:
+                    mine.unlink()
+                    os.kill(os.getpid(), signal.SIGKILL)
         return work(*arguments, **more)
     return step
 for name in ("rename", "replace", "unlink", "mkdir"):
@@ -134,6 +136,7 @@ async def test_a_dead_host_takes_a_word_and_keeps_the_disk_when_it_is_back() -> 
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)  # a daemon starts anew for each step
 async def test_a_holder_that_is_killed_at_any_step_goes_on_with_the_same_copy() -> None:
     with scratch_directory() as root:
         steps = root / "steps"
@@ -152,7 +155,8 @@ async def test_a_holder_that_is_killed_at_any_step_goes_on_with_the_same_copy() 
                 disk().unlink()
                 holder = vm.status.protection.copies[0].node
                 left = steps.with_suffix(f".{cluster.daemons[holder].pid}")
-                left.write_text(str(number))
+                steps.write_text(str(number))
+                steps.rename(left)
                 async with asyncio.TaskGroup() as group:
                     recovering = group.create_task(_recovered(client, vm.node))
                     while left.exists() and not recovering.done():
