@@ -80,14 +80,15 @@ def run(*arguments: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_every_benchmark_is_listed_with_what_it_measures() -> None:
     lines = run("--list").splitlines()
     assert [line.split()[0] for line in lines] == list(command.BENCHMARKS)
     assert all(len(line.split()) > 3 for line in lines)
 
 
-# One measures a process, one the disk, one the hypervisor. The others take minutes together.
-IN_EVERY_RUN = {"daemon", "raft_log", "vm_lifecycle"}
+# The others take many minutes together.
+IN_EVERY_RUN = {"raft_log"}
 # Their targets are bytes, which hardly differ from run to run; or a run takes minutes.
 ONCE = {"ansible_200", "delta", "fanout", "memory"}
 WITH_ETCD = [pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcd is not installed")]

@@ -78,6 +78,7 @@ def test_what_is_in_the_way_is_said_before_a_host_is_touched(
     assert "node3: VM gpu1: it has a device of its host" in done
 
 
+@pytest.mark.long
 def test_a_host_that_fails_ends_the_run_which_then_goes_on_there(
     cluster: SmallCluster, hosts: Hosts
 ) -> None:

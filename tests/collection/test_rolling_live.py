@@ -209,6 +209,7 @@ async def test_a_run_that_is_killed_goes_on_when_it_is_started_again(
 
 
 @pytest.mark.parametrize("cluster", [MemberRole.AGENT], indirect=True)
+@pytest.mark.long
 async def test_two_agents_are_away_at_a_time(cluster: Cluster, hosts: Hosts) -> None:
     """They are emptied one after the other, since the cluster does that with one node at a time."""
     cluster.may_boot.set()

@@ -205,6 +205,7 @@ async def test_a_request_for_another_name_is_refused(first: Founder) -> None:
         )
 
 
+@pytest.mark.slow
 async def test_an_enrolment_token_is_good_for_joining_alone(first: Founder) -> None:
     token = await first.token()
     for key, method in BY_KEY.items():

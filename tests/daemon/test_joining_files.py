@@ -156,6 +156,7 @@ def test_stopped_at_any_step_it_is_whole_and_can_go_on(tmp_path: Path, issuer: I
     assert set(outcomes) == {"ours", "theirs"}
 
 
+@pytest.mark.slow
 def test_stopped_at_any_step_of_leaving_it_is_whole(tmp_path: Path) -> None:
     old_node(tmp_path / "model")
     step, died, outcomes = 0, True, []

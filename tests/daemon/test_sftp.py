@@ -14,6 +14,7 @@ from tests.support.sshd import program, sshd
 
 
 @pytest.mark.skipif(program() is None, reason="sshd is not installed")
+@pytest.mark.slow
 def test_the_command_imports_over_sftp(tmp_path: Path) -> None:
     content = os.urandom(3 << 20)
     source = tmp_path / "disk.raw"

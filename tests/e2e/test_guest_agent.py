@@ -88,7 +88,7 @@ def test_the_command_passes_everything_on(node: DaemonProcess, client: Client) -
 
 def test_files_are_copied_by_the_command(node: DaemonProcess, tmp_path: Path) -> None:
     source, back = tmp_path / "source", tmp_path / "back"
-    source.write_bytes(os.urandom(3_000_000))
+    source.write_bytes(os.urandom(1_200_000))
     source.chmod(0o750)
     there = blixard(node, "vm", "cp", str(source), f"{NAME}:/root/")
     assert there.returncode == 0, there.stderr
@@ -99,7 +99,9 @@ def test_files_are_copied_by_the_command(node: DaemonProcess, tmp_path: Path) ->
     assert b"not verified" not in there.stderr + here.stderr
 
 
-@pytest.mark.parametrize("wire", ["endpoint", "grpc_endpoint"])
+@pytest.mark.parametrize(
+    "wire", [pytest.param("endpoint", marks=pytest.mark.long), "grpc_endpoint"]
+)
 def test_more_output_than_one_message_takes(node: DaemonProcess, client: Client, wire: str) -> None:
     with Client(endpoint=getattr(node, wire)) as other:
         out, last = run(other, "seq", "600000", timeout_seconds=100)
@@ -266,9 +268,15 @@ INTERFACES = r"""awk 'BEGIN {
 @pytest.mark.parametrize(
     "lie",
     [
-        (INTERFACES.replace("COUNT", "10000").replace("ADDRESS", "192.0.2.66")),
-        (INTERFACES.replace("COUNT", "3").replace("ADDRESS", "<script>")),
-        (r"""dd if=/dev/zero bs=1048576 count=20 2>/dev/null | tr '\0' x"""),
+        pytest.param(
+            INTERFACES.replace("COUNT", "10000").replace("ADDRESS", "192.0.2.66"),
+            marks=pytest.mark.long,
+        ),
+        INTERFACES.replace("COUNT", "3").replace("ADDRESS", "<script>"),
+        pytest.param(
+            r"""dd if=/dev/zero bs=1048576 count=20 2>/dev/null | tr '\0' x""",
+            marks=pytest.mark.long,
+        ),
     ],
     ids=["interfaces", "addresses", "length"],
 )

@@ -14,6 +14,12 @@ from tests.faults import place as place_module
 from tests.faults.catalogue import FAULTS, TRANSPORTS, chosen, summary
 from tests.faults.place import Harm, Unable, place, require
 
+COSTLY = {
+    *("half-open-handshakes", "renewed-certificates", "expired-certificate"),
+    *("stream-cut", "local-call-cut", "snapshot-cut", "loss", "reordering"),
+}
+"""Each keeps a cluster under load for long, and has a neighbour of its kind in every run."""
+
 
 @pytest.fixture(scope="module", autouse=True)
 def _what_is_shared_ends() -> Iterator[None]:
@@ -30,7 +36,9 @@ def _fewer_instants(monkeypatch: pytest.MonkeyPatch, pytestconfig: pytest.Config
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", FAULTS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.long] * (name in COSTLY)) for name in FAULTS]
+)
 def test_fault(name: str) -> None:
     if os.geteuid() != 0:
         pytest.skip("mounting and making devices needs root")

@@ -137,6 +137,7 @@ def endless(tmp_path: Path, qemu_img: QemuImg) -> Path:
     return path
 
 
+@pytest.mark.slow
 async def test_work_without_end_ends_at_the_limit(endless: Path) -> None:
     """And what works on it has the user and the limits it was given."""
     limits = Limits(cpu_seconds=1, memory_bytes=LIMITS.memory_bytes, file_bytes=0)

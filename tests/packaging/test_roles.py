@@ -188,7 +188,9 @@ def write_wheel(directory: Path, name: str, version: str, *needs: str, **shared:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("tested", "installed"), [("1", "1"), ("3", "2")])
+@pytest.mark.parametrize(
+    ("tested", "installed"), [("1", "1"), pytest.param("3", "2", marks=pytest.mark.long)]
+)
 def test_what_was_tested_is_installed_where_the_index_has_it(
     tmp_path: Path, tested: str, installed: str
 ) -> None:

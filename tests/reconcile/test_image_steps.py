@@ -84,6 +84,7 @@ RACES: dict[str, tuple[Callable[[], Actor], ...]] = {
 
 
 @pytest.mark.parametrize("race", RACES)
+@pytest.mark.slow
 def test_no_copy_is_lost_that_is_needed(spread: ClusterState, race: str) -> None:
     actors = tuple(make() for make in RACES[race])
     worlds, ends = explore(World(spread, frozenset({"n1", "n2", "n3"}), actors))

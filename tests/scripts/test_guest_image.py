@@ -16,8 +16,9 @@ import pytest
 ROOT = Path(__file__).parents[2]
 BOOT_TIMEOUT_S = 240  # under TCG on a busy machine; about 4 s on an idle one
 
-# Packages come from an archive that can be slow, and much else can run.
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+# Each run builds the image and boots it dozens of times, so these can wait for a long one. Packages
+# come from an archive that can be slow, and much else can run.
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 
 @pytest.fixture(scope="module")

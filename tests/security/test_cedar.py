@@ -40,6 +40,7 @@ def may(principal: Principal, permission: Permission, resource: Resource) -> boo
     return True
 
 
+@pytest.mark.slow
 def test_the_default_set_says_what_the_tables_say() -> None:
     compiled = PolicySet([])
     callers = [caller(role, *tenants) for role in Role for tenants in TENANTS]

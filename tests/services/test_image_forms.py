@@ -83,6 +83,7 @@ def table_row(what: str, words: str) -> str:
     return f"| {what} | {marked} |\n"
 
 
+@pytest.mark.slow
 async def test_the_table_in_the_docs(empty: InProcessNode, files: Path) -> None:
     rows = [table_row(row.what, await result(empty, "upload", files / row.file)) for row in ROWS]
     before, _, rest = PAGE.read_text().partition(HEAD)

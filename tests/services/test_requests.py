@@ -347,6 +347,7 @@ def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
 
 
 @pytest.mark.parametrize("key", REQUESTS)
+@pytest.mark.slow
 async def test_a_repeated_id_is_answered_alike_and_done_once(node: InProcessNode, key: str) -> None:
     await prepare(node)
     if "Backup" in key or "Restore" in key:

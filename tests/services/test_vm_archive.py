@@ -311,6 +311,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
 
 @pytest.mark.parametrize("what", HOSTILE)
 @pytest.mark.parametrize("size", [7, 1 << 20])
+@pytest.mark.slow
 async def test_hostile_archives_are_refused_and_nothing_stays(
     node: InProcessNode, what: str, size: int
 ) -> None:

@@ -16,6 +16,7 @@ from tests.sim.drains.__main__ import drains
 
 
 @pytest.mark.parametrize("first", [1, 11])
+@pytest.mark.slow
 def test_whatever_is_drawn_each_drain_ends_and_no_guest_is_lost(first: int) -> None:
     outcomes = [drains(seed) for seed in range(first, first + 10)]
     assert not [outcome for outcome in outcomes if outcome.violation]

@@ -119,6 +119,7 @@ def test_a_second_run_changes_nothing(awx: Awx, admin: Shell) -> None:
     assert writes == [("projects", str(awx.one("projects")["id"]), "update")]
 
 
+@pytest.mark.long
 def test_secrets_reach_awx_but_not_the_output(awx: Awx, configured: str) -> None:
     assert [one["inputs"] for one in awx.find("credentials")] == [
         {"endpoint": "https://node1.example:8001", "token": TOKEN, "ca": "certificate"},

@@ -89,6 +89,7 @@ async def test_an_agent_leaves_a_member_that_was_removed_and_does_not_know_it(
         assert hosts.followed(11) != removed
 
 
+@pytest.mark.slow
 async def test_an_agent_that_is_far_behind_is_sent_a_snapshot(tmp_path: Path) -> None:
     options = Options(patience_seconds=60, snapshot_entries=50)
     async with running(tmp_path, AGENTS, options) as hosts:

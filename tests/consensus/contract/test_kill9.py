@@ -49,11 +49,12 @@ async def kill_and_compare(cluster: Cluster, rounds: int, seed: int) -> None:
 
 
 @ALONE
+@pytest.mark.slow
 async def test_what_was_acknowledged_survives_kill_9(cluster: Cluster) -> None:
     await kill_and_compare(cluster, rounds=3, seed=1)
 
 
 @ALONE
-@pytest.mark.slow
+@pytest.mark.long
 async def test_what_was_acknowledged_survives_many_kills(cluster: Cluster) -> None:
     await kill_and_compare(cluster, rounds=20, seed=2)

@@ -82,7 +82,8 @@ async def violations(disk: Disk, proposed: list[bytes], *, seed: int) -> list[st
     return found
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.slow
 async def test_every_acknowledged_entry_survives(tmp_path: Path, seed: int) -> None:
     disk, proposed = await run(tmp_path / "data", seed=seed)
     steps = " ".join(moment.step for moment in disk.moments)
@@ -94,6 +95,7 @@ async def test_every_acknowledged_entry_survives(tmp_path: Path, seed: int) -> N
 
 
 @pytest.mark.parametrize("lie", ["fdatasync", "fsync"])
+@pytest.mark.slow
 async def test_the_check_finds_a_disk_that_does_not_sync(tmp_path: Path, lie: str) -> None:
     disk, proposed = await run(tmp_path / "data", seed=3, lies=frozenset({lie}))
     assert await violations(disk, proposed, seed=3)

@@ -43,6 +43,7 @@ def trace(strace: str, tmp_path: Path, clients: int, *rest: str) -> list[str]:
 
 
 @pytest.mark.parametrize("clients", [1, 16])
+@pytest.mark.slow
 def test_no_acknowledgement_leaves_before_its_sync(
     strace: str, tmp_path: Path, clients: int
 ) -> None:
@@ -52,6 +53,7 @@ def test_no_acknowledgement_leaves_before_its_sync(
 
 
 @pytest.mark.parametrize("clients", [1, 16])
+@pytest.mark.slow
 def test_a_missing_sync_is_seen(strace: str, tmp_path: Path, clients: int) -> None:
     violations = check(trace(strace, tmp_path, clients, "--no-sync"), "/entries/", MARKER)
     assert len(violations) >= 200
@@ -93,7 +95,7 @@ def test_what_was_acknowledged_survives_kill_9(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "data", rounds=3, seed=1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_was_acknowledged_survives_50_times_kill_9(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "data", rounds=50, seed=2)
 

@@ -68,6 +68,7 @@ async def test_a_damaged_copy_is_mended_under_its_guests(hosts: list[Host], cont
 
 
 @pytest.mark.parametrize("killed", [0, 1])
+@pytest.mark.slow
 async def test_a_killed_mover_is_replaced_and_goes_on(
     hosts: list[Host], content: bytes, killed: int
 ) -> None:
@@ -252,6 +253,7 @@ async def test_a_peer_that_says_too_much_is_left(
     assert any(problem in one for one in said)
 
 
+@pytest.mark.slow
 async def test_the_next_mover_gets_the_port_of_the_last(
     hosts: list[Host], monkeypatch: pytest.MonkeyPatch
 ) -> None:

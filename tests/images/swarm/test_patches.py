@@ -108,6 +108,7 @@ def test_it_comes_whole_over_a_fast_wire(
     assert transfer.wire_bytes == versions.new.size_bytes - transfer.reused_bytes
 
 
+@pytest.mark.slow
 def test_what_is_new_in_a_compressed_image_comes_as_patches(compressed_versions: Versions) -> None:
     assert compressed_versions.fetch().wire_bytes < compressed_versions.new.size_bytes / 5
 

@@ -40,6 +40,7 @@ def copies_sent(world: World) -> float:
 
 
 @pytest.mark.parametrize("receivers", [1, 2, 4, 6, 12])
+@pytest.mark.slow
 def test_all_have_it_about_as_soon_as_one_could(receivers: int) -> None:
     world = swarm(receivers)
     world.run()
@@ -56,6 +57,7 @@ def test_all_holders_give() -> None:
 
 
 @pytest.mark.parametrize("receivers", [4, 6, 12])
+@pytest.mark.slow
 def test_a_slow_node_holds_up_nobody(receivers: int) -> None:
     world = swarm(receivers)
     world.nodes["node0"].traits.up = world.nodes["node0"].traits.down = RATE / 10
@@ -135,6 +137,7 @@ def test_who_thaws_has_the_image_too() -> None:
     assert world.nodes["node0"].done_at < 60.0 + 1.1 * PIECES / RATE
 
 
+@pytest.mark.slow
 def test_a_thousand_nodes_with_slow_late_and_lying_ones() -> None:
     world = World(32)
     world.add("holder", whole=True)

@@ -12,6 +12,7 @@ EVENTS = 6_000
 
 @pytest.mark.parametrize("voters", [2, 3, 5])
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 def test_one_wrong_clock_has_no_request_refused(voters: int, seed: int) -> None:
     options = Options(
         voters=voters,

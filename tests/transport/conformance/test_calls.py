@@ -66,6 +66,7 @@ async def test_empty_values_come_back_empty(wire: Opened, setting: Setting) -> N
     assert setting.dispatcher.calls[0].request_id == ""
 
 
+@pytest.mark.slow
 async def test_200_calls_at_once_do_not_mix(wire: Opened, setting: Setting) -> None:
     everybody = asyncio.Barrier(200)
 
@@ -202,6 +203,7 @@ async def test_upload_of_64_mib_is_not_held_in_memory(wire: Opened, setting: Set
     assert most_between <= 16 * MIB
 
 
+@pytest.mark.slow
 async def test_upload_waits_for_a_slow_reader(wire: Opened, setting: Setting) -> None:
     go, sent = asyncio.Event(), 0
 

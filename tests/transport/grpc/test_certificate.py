@@ -6,9 +6,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[3]
 
 
+@pytest.mark.slow
 def test_many_connect_at_once_and_later_ones_see_the_newer_certificate() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "tests.transport.grpc.many_handshakes"],

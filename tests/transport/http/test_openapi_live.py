@@ -74,7 +74,21 @@ def document() -> dict:
             if lines := content.get("application/x-ndjson"):
                 lines["schema"] = lines.pop("x-blixard-line")
                 del content["application/octet-stream"]
+    set_long_limits_apart(whole)
     return whole
+
+
+def set_long_limits_apart(part: object) -> None:
+    """The drawer folds a length into the pattern beside it. For 64 KiB that takes half a second to
+    compile, hundreds of times over.
+    """
+    if isinstance(part, dict):
+        if "pattern" in part and part.get("maxLength", 0) > 255:
+            part["allOf"] = [{"pattern": part.pop("pattern")}]
+        part = list(part.values())
+    if isinstance(part, list):
+        for one in part:
+            set_long_limits_apart(one)
 
 
 schema = schemathesis.openapi.from_dict(document())

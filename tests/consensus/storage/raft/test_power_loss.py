@@ -59,7 +59,8 @@ def test_the_history_passes_through_everything(watched: Watched) -> None:
     assert re.search(r"rename incoming/\d+-[0-9a-f]+\.whole states/", taken)
 
 
-@pytest.mark.parametrize("every", [16, pytest.param(250, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("every", [16, pytest.param(250, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_every_moment_of_a_history_recovers(watched: Watched, every: int) -> None:
     assert list(watched.violations(seed=1, every=every)) == []
 

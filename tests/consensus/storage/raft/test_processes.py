@@ -122,7 +122,7 @@ def test_what_was_saved_survives_kill_9(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "raft", rounds=3, seed=1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_was_saved_survives_20_times_kill_9(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "raft", rounds=20, seed=2)
 
