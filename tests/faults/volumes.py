@@ -76,7 +76,8 @@ def volume_killed() -> str:
             files = [path.name for path in root.iterdir()]
             require(files == [f"{here.client.volume(NAME).uuid}.qcow2"], f"files: {files}")
             _killed(here, wait, lambda: here.client.delete_volume(NAME))
-            if _known(here) and here.client.volume(NAME).state is not VolumeState.DELETING:
+            # In one look: it may go at any moment.
+            if any(one.state is not VolumeState.DELETING for one in here.client.volumes()):
                 here.client.delete_volume(NAME)
             until(lambda: not _known(here), lambda: "the volume is still there")
             require(not [*root.iterdir()], f"files are left: {[*root.iterdir()]}")
