@@ -24,6 +24,8 @@ CA_LIFE = timedelta(days=3650)
 NODE_LIFE = timedelta(days=365)
 # Peers' clocks may be behind the one that issued the certificate.
 BACKDATE = timedelta(hours=1)
+# A voter issues its own. With a clock that is ahead it would shut itself out of the cluster.
+NODE_BACKDATE = timedelta(days=30)
 
 _DNS_LABEL = r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?"
 _DNS_NAME = re.compile(rf"{_DNS_LABEL}(\.{_DNS_LABEL})*")
@@ -125,7 +127,7 @@ def new_node_certificate(
         subject=identity.name,
         names=node_names(identity, names, peer_id),
         uses=(ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),
-        now=now,
+        starts=now - NODE_BACKDATE,
         ends=now + NODE_LIFE,
     )
 
@@ -143,7 +145,8 @@ def new_caller_certificate(
     """A certificate for TLS clients alone; it never outlives the CA."""
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
     uses = (ExtendedKeyUsageOID.CLIENT_AUTH,)
-    return _leaf(key, ca, ca_key, subject=subject, names=names, uses=uses, now=now, ends=ends)
+    starts = now - BACKDATE
+    return _leaf(key, ca, ca_key, subject=subject, names=names, uses=uses, starts=starts, ends=ends)
 
 
 def _leaf(
@@ -154,11 +157,11 @@ def _leaf(
     subject: str,
     names: x509.SubjectAlternativeName,
     uses: Sequence[x509.ObjectIdentifier],
-    now: datetime,
+    starts: datetime,
     ends: datetime,
 ) -> x509.Certificate:
     ca_identifier = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
-    starts = max(now - BACKDATE, ca.not_valid_before_utc)
+    starts = max(starts, ca.not_valid_before_utc)
     ends = min(ends, ca.not_valid_after_utc)
     called = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject)])
     return (

@@ -197,7 +197,7 @@ async def test_a_certificate_of_a_clock_that_was_ahead_is_replaced_when_that_is_
     monkeypatch.setattr("blixard.daemon.renewal.VOTE_SECONDS", 0.01)
     clock = Clock(tmp_path)
     clock.ensure()  # makes the CA
-    clock.now = NOW + timedelta(hours=6)
+    clock.now = NOW + timedelta(days=40)
     first, adopted = clock.ensure(anew=True), asyncio.Event()
     renewal = Renewal(
         first,
@@ -213,3 +213,11 @@ async def test_a_certificate_of_a_clock_that_was_ahead_is_replaced_when_that_is_
         await adopted.wait()
     await renewal.close()
     assert x509.load_pem_x509_certificate(renewal.held.cert_pem).not_valid_before_utc <= NOW
+
+
+def test_what_a_clock_issues_that_is_days_ahead_is_good_for_the_others(tmp_path: Path) -> None:
+    clock = Clock(tmp_path)
+    clock.ensure()  # makes the CA
+    clock.now = NOW + timedelta(days=7)
+    issued = x509.load_pem_x509_certificate(clock.ensure(anew=True).cert_pem)
+    assert issued.not_valid_before_utc <= NOW
