@@ -1,7 +1,7 @@
 ---
 # Give the hosts another version of Blixard. Their daemons start anew one after another, the one that leads
 # last; guests run on, and nobody moves:
-#   ansible-playbook -i INVENTORY blixard.core.rolling_upgrade -e blixard_wheel=blixard-0.9.0-py3-none-any.whl
+#   ansible-playbook -i INVENTORY blixard.core.rolling_upgrade -e blixard_wheel=blixard-0.10.0-py3-none-any.whl
 # It ends where a host fails. Start it again then, with this wheel or the old one: it does what is left to do.
 # The hosts are those of the inventory's group blixard; what its variables can say:
 #   ansible-doc -t role blixard.core.node
