@@ -31,7 +31,7 @@ async def endpoint(tmp_path: Path) -> AsyncIterator[str]:
 
 def said(ran: Ran) -> str:
     """The command's last line: the node in this process logs to the same place."""
-    return ran.out.splitlines()[-1]
+    return [line for line in ran.out.splitlines() if " [info " not in line][-1]
 
 
 async def test_a_warning_is_a_line_on_standard_error(

@@ -185,6 +185,7 @@ BETWEEN_NODES = {
     "ClusterService/JoinCluster",
     "ClusterService/RenewCertificate",
     "OperationService/AdmitMigration",
+    "OperationService/CheckVmDisks",
     "OperationService/MeasureVm",
 }
 """Nodes call them, or hosts that join, with keys that no client has."""

@@ -21,15 +21,17 @@ from blixard.cli import network, pairs, values
 from blixard.client.address import parse
 from blixard.config.keys import KEYS
 from blixard.config.loader import ConfigError, load
-from blixard.model import validate
+from blixard.config.time_zones import zone_name
+from blixard.model import times_of_day, validate
 from blixard.model.errors import BlixardError
 from blixard.model.requests import CreateVmRequest
+from blixard.model.spelling import SpellingError
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.services.spellings import respelled as by_daemon
 from tests.support.saved import Said, misread
 
 Reader = Callable[[str], object]
-REFUSALS = (typer.BadParameter, ApiError, BlixardError)
+REFUSALS = (typer.BadParameter, ApiError, BlixardError, SpellingError)
 PAGE = Path(__file__).parents[2] / "docs" / "values.md"
 
 
@@ -168,6 +170,34 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
     (
         PLACES,
         {"command": values.host_and_port, "settings": setting("cluster.advertise_address")},
+    ),
+    (
+        {
+            **dict.fromkeys(("02:30", "2.30"), ("02:30",)),
+            **dict.fromkeys(("2:30 pm", "14h30"), ("14:30",)),
+            "noon": ("12:00",),
+            "24:00": Asks("write 00:00"),
+        },
+        {"API": lambda text: times_of_day.times([text])},
+    ),
+    (
+        {
+            "Sunday": ("sun",),
+            "sat,sun": ("sat", "sun"),
+            **dict.fromkeys(("mon-fri", "weekdays"), ("mon", "tue", "wed", "thu", "fri")),
+            "daily": (),
+            "1": Asks("from Sunday or from Monday"),
+        },
+        {"API": lambda text: times_of_day.weekdays([text])},
+    ),
+    (
+        {
+            "Europe/Berlin": "Europe/Berlin",
+            "new york": "America/New_York",
+            "UTC": "UTC",
+            **dict.fromkeys(("CEST", "+02:00"), Asks("Europe/Berlin")),
+        },
+        {"API": zone_name},
     ),
     (
         PAIRS,

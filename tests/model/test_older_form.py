@@ -28,6 +28,8 @@ OLDER = {
     r.ImportVmRequest: {"tenant", "networks", "dry_run"},
     r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
     r.RestoreVmRequest: set[str](),
+    r.ListBackupSchedulesRequest: {"page_size", "page_token"},
+    r.SetBackupScheduleRequest: set[str](),
     r.JoinClusterRequest: {"shows"},
     r.RenewCertificateRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},

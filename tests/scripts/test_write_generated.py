@@ -84,10 +84,11 @@ def test_man_shows_them(path: Path) -> None:
 def test_pages_name_every_command_and_every_setting() -> None:
     text = page("blixard.1")
     root = build()
-    for group in ("vm", "image", "token"):
-        for name, command in root.commands[group].commands.items():
-            for below in getattr(command, "commands", [""]):
-                assert f'.SS "{f"blixard {group} {name} {below}".strip()}"' in text
+    waiting = [(f"blixard {group}", root.commands[group]) for group in ("vm", "image", "token")]
+    for words, command in waiting:
+        below = getattr(command, "commands", {})
+        waiting += [(f"{words} {name}", one) for name, one in below.items()]
+        assert below or f'.SS "{words}"' in text
     assert '.SS "blixard doctor"' in text
     settings = page("blixard.toml.5")
     for key in KEYS.values():

@@ -87,7 +87,7 @@ NAMED = [
     if method.service in {"VmService", "VolumeService", "VmImageService"}
     and "name" in method.request.__struct_fields__
     and "tenant" not in method.request.__struct_fields__
-    and method.permission != "image.import_path"
+    and method.permission not in {"image.import_path", "member.write"}  # no tenant has these
     and method.name != "GetVmImageUpload"  # of the caller's own upload; it looks at no image
     and not method.name.endswith("VmBackups")  # also of VMs that are gone: see tests/backups
 ]

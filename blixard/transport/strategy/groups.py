@@ -16,6 +16,7 @@ OF_SERVICE: Mapping[str, ServiceGroup] = {
     "TokenService": ServiceGroup.STATUS,
     "PolicyService": ServiceGroup.STATUS,
     "QuotaService": ServiceGroup.STATUS,
+    "BackupScheduleService": ServiceGroup.STATUS,
     "AuditService": ServiceGroup.MONITORING,
     "MemberService": ServiceGroup.RAFT,
     "OperationService": ServiceGroup.MIGRATION,

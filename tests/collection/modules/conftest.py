@@ -99,7 +99,8 @@ def result_of(
 def daemon() -> Iterator[DaemonProcess]:
     with scratch_directory() as root:
         store = {"backup.stores": f"nas={root}/nas"}
-        process = DaemonProcess(root, settings=store, prelude=_RELUCTANT_GUESTS.format(root=root))
+        prelude = _RELUCTANT_GUESTS.format(root=str(root))
+        process = DaemonProcess(root, settings=store, prelude=prelude)
         with closing(process):
             process.start()
             disk = root / "tiny.raw"
