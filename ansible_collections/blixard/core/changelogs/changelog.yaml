@@ -24,6 +24,40 @@ releases:
         name: brief
         namespace: null
     release_date: '2026-11-23'
+  0.10.0:
+    changes:
+      minor_changes:
+      - The playbook ``blixard.core.backup`` backs up the VMs that have no recent
+        backup, and ``blixard.core.restore`` makes a VM of a backup.
+      - blixard_cluster_info - ``old_disks`` and ``old_disk_bytes`` count what recovered
+        VMs have left on their old hosts.
+      - blixard_vm, blixard_vms - ``protect`` keeps copies of a VM's disks on other
+        nodes, and ``status.protection`` of each VM says how old they are.
+      - node role - lets the daemon write to the stores in ``backup.stores`` of ``blixard_settings``,
+        also below ``/var/backups``, ``/home`` and ``/opt``.
+      release_summary: Backups of running VMs, by hand and by schedules, and copies
+        of VMs on other nodes to recover them from.
+    fragments:
+    - backups.yml
+    - node-backup-stores.yml
+    - protect.yml
+    - shared-options.yml
+    - summary.yml
+    - vm-recover.yml
+    modules:
+    - description: Take, verify, delete and restore backups of VMs in a Blixard cluster
+      name: blixard_backup
+      namespace: ''
+    - description: List the backups, stores and schedules of a Blixard cluster
+      name: blixard_backup_info
+      namespace: ''
+    - description: Manage a schedule of backups in a Blixard cluster
+      name: blixard_backup_schedule
+      namespace: ''
+    - description: Start a VM of a failed Blixard node from its copy
+      name: blixard_vm_recover
+      namespace: ''
+    release_date: '2026-12-26'
   0.2.0:
     changes:
       minor_changes:
