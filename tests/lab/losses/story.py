@@ -141,7 +141,7 @@ class Story:
     def _bootstrap(self, hosts: tuple[str, ...], **variables: object) -> None:
         """Make one cluster of these hosts."""
         inventory = json.loads((self._lab.directory / "inventory.json").read_text())
-        inventory["blixard"]["hosts"] = hosts
+        inventory["lab"]["hosts"] = hosts  # the group blixard has this one as its child
         script = self._lab.directory / "some-hosts"
         script.write_text(f"#!/bin/sh\necho {shlex.quote(json.dumps(inventory))}\n")
         script.chmod(0o755)
