@@ -26,6 +26,7 @@ from blixard.services.importing import Finished, watched
 from blixard.services.pages import page
 from blixard.services.vm_backup_keeping import Found, delete_backups, find
 from blixard.services.vm_backup_taking import Moved, Taken, take_backup
+from blixard.state.cluster import ClusterState
 
 
 async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r.BackupVmProgress]:
@@ -53,8 +54,7 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
                     yield r.BackupVmProgress(done_bytes=item[0], total_bytes=item[1])
                     continue
                 backup, warnings = item.result
-                note = Decision(body=_note("taken", backup.store, [backup]))
-                await ctx.commit(lambda state: note)  # noqa: B023 - called at once
+                await ctx.commit(partial(_taken, backup))
                 read = backup.read_bytes
                 yield r.BackupVmProgress(read, read, backup=backup, warnings=warnings)
     except Moved as moved:
@@ -92,9 +92,12 @@ async def verify_vm_backups(
             done += read_bytes
 
         verifier = await visit.run(lambda store: Verifier(store.pieces, count))
+
+        async def verify(backup: VmBackup, _progress: object) -> str | None:
+            return await visit.run(partial(_problem, verifier=verifier, label=label_of(backup)))
+
         for backup in everyone:
-            look = partial(_problem, verifier=verifier, label=label_of(backup))
-            items = watched(lambda _: visit.run(look), name="verify", total_bytes=0)  # noqa: B023
+            items = watched(partial(verify, backup), name="verify", total_bytes=0)
             async with aclosing(items):
                 async for item in items:
                     if not isinstance(item, Finished):
@@ -195,6 +198,10 @@ def _everyone(found: Found, store: str) -> list[VmBackup]:
     """With as much as is known of those that cannot be read."""
     rest = (VmBackup(id=one.id, name=one.name, uuid=one.uuid) for one in found.unreadable)
     return [*found.backups, *(replace(one, store=store) for one in rest)]
+
+
+def _taken(backup: VmBackup, _state: ClusterState) -> Decision:
+    return Decision(body=_note("taken", backup.store, [backup]))
 
 
 def _note(action: str, store: str, backups: Collection[VmBackup]) -> NoteVmBackups:

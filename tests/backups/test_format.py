@@ -58,7 +58,7 @@ COPIES = {
         rm -r "$0"
         restic --repo repo restore latest --target /""",
     "rclone": """rclone copy "$0" copy --include '/backups/**'
-        rclone copy "$0" copy --exclude '/work/**' --exclude '/backups/**'
+        rclone copy "$0" copy --exclude 'work/**' --exclude '/backups/**'
         rm -r "$0"
         rclone copy copy "$0"
         """,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterable, Sequence
 from enum import Enum
 from pathlib import Path
@@ -100,7 +99,7 @@ def unchanged(directory: Path, paths: Sequence[str], since: str, checkpoint: str
             file.unlink(missing_ok=True)
             return set()
         known = json.loads(file.read_bytes()) if file.exists() else {}
-        found = {path: os.stat(path) for path in paths}  # noqa: PTH116
+        found = {path: Path(path).stat() for path in paths}
         now = {path: [one.st_ino, one.st_size, one.st_mtime_ns] for path, one in found.items()}
         chain = chain_of(checkpoint)
         kept = {name: of for name, of in known.items() if chain_of(name) != chain or name == since}

@@ -201,7 +201,7 @@ class Story:
         now_ms = time.time_ns() // 1_000_000
 
         def are_copied() -> bool:
-            time.sleep(2)
+            time.sleep(2)  # each look starts a command on a host
             vms = json.loads(self._type("vm", "list", "-o", "json"))
             taken = {vm["spec"]["name"]: vm["status"]["protection"]["taken_at_ms"] for vm in vms}
             return all(taken[name] > now_ms for name in names)
