@@ -11,6 +11,7 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.backend import ConsoleStream, Domain
+from tests.support.tasks import begin
 from tests.vm.hosts import PATIENCE_SECONDS, Host
 
 
@@ -73,6 +74,15 @@ async def test_a_closed_console_can_be_opened_again(host: Host, domain: Domain):
         with pytest.raises(BlixardError) as caught:
             await stream.write(b"late")
         assert caught.value.code is Code.FAILED_PRECONDITION
+
+
+async def test_a_console_is_free_though_its_closing_was_cancelled(host: Host, domain: Domain):
+    for _ in range(10):
+        async with console(host, domain) as stream:
+            typing, closing = begin(stream.write(b"x")), begin(stream.close())
+            await asyncio.sleep(0)  # both have begun: closing waits behind the write
+            closing.cancel()
+            await asyncio.gather(typing, closing, return_exceptions=True)
 
 
 async def test_one_at_a_time(host: Host, domain: Domain):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
 
@@ -49,6 +50,7 @@ class LibvirtConsole:
         self._output = OutputBuffer()
         self._writable = asyncio.Event()
         self._writing = asyncio.Lock()
+        self._hung_up: Future[None] = Future()
         # Touched by the console's own thread alone.
         self._connect: Any = None
         self._stream: Any = None
@@ -80,21 +82,26 @@ class LibvirtConsole:
                     rest = rest[sent:]
 
     async def close(self) -> None:
-        if self._closed:
-            return
-        self._closed = True
-        self._output.end()
-        self._writable.set()
+        if not self._closed:
+            self._closed = True
+            self._output.end()
+            self._writable.set()
+            # Whoever stops waiting must not cancel this: libvirt would keep the console for us.
+            self._hung_up.set_running_or_notify_cancel()
+            hanging_up = self._thread.submit(self._hang_up)
+            hanging_up.add_done_callback(lambda _: self._hung_up.set_result(None))
+            self._thread.stop()
         try:
-            await self._call("close the console", self._hang_up)
+            await self._answer("close the console", self._hung_up)
         except BlixardError as error:
             _log.warning("while closing the console of %s: %s", self._uuid, error)
-        finally:
-            self._thread.stop()
 
     async def _call(self, operation: str, function: Callable[[], T]) -> T:
+        return await self._answer(operation, self._thread.submit(function))
+
+    async def _answer(self, operation: str, future: Future[T]) -> T:
         return await answer_of(
-            self._thread.submit(function),
+            future,
             uri=self._uri,
             operation=f"{operation} of domain {self._uuid}",
             seconds=self._timeout_seconds,
