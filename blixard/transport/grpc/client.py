@@ -16,7 +16,7 @@ from blixard.schema import convert
 from blixard.schema.descriptors import PACKAGE, message_class
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs
-from blixard.transport.grpc.errors import error_of, status_now, truest
+from blixard.transport.grpc.errors import closing_is_a_failure, error_of, status_now, truest
 from blixard.transport.grpc.handlers import CALLER_KEY, REQUEST_ID_KEY
 from blixard.transport.grpc.window import WINDOW_OPTIONS
 from blixard.transport.integers import check_integers
@@ -107,12 +107,13 @@ class GrpcClient:
         data, path = _encoded(request), f"/{PACKAGE}.{method.key}"
         settings = {"metadata": self._metadata(request_id), "timeout": timeout}
         try:
-            if body is None:
-                reply = await self._connected().unary_unary(path)(data, **settings)
-            else:
-                reply = await _upload(
-                    self._connected().stream_unary(path)(**settings), method, request, body
-                )
+            with closing_is_a_failure(self._target):
+                if body is None:
+                    reply = await self._connected().unary_unary(path)(data, **settings)
+                else:
+                    reply = await _upload(
+                        self._connected().stream_unary(path)(**settings), method, request, body
+                    )
         except grpc.aio.AioRpcError as error:
             raise await self._error(error) from error
         return convert.decode(method.reply, reply)
@@ -139,8 +140,9 @@ class GrpcClient:
             data, metadata=self._metadata(request_id), timeout=timeout
         )
         try:
-            async for item in call:
-                yield convert.decode(method.reply, item)
+            with closing_is_a_failure(self._target):
+                async for item in call:
+                    yield convert.decode(method.reply, item)
         except grpc.aio.AioRpcError as error:
             raise await self._error(error) from error
         finally:
@@ -168,9 +170,10 @@ class GrpcClient:
             raise await self._error(truest(ends, error)) from error
         except asyncio.CancelledError:
             # grpc says so too where the sender has cancelled the call.
-            if sender.error is None:
+            if sender.error is not None:
+                raise sender.error from None
+            with closing_is_a_failure(self._target):
                 raise
-            raise sender.error from None
         finally:
             call.cancel()
             await sender.close()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterable
+import asyncio
+from collections.abc import Coroutine, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -11,6 +13,7 @@ import grpc
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.grpc.details import DETAILS_KEY, details_of
 from blixard.transport.status import GRPC_STATUS
+from blixard.transport.unreachable import unavailable
 
 CODE_KEY = "blixard-code"
 FIELD_KEY = "blixard-field"
@@ -120,3 +123,19 @@ def _cut(text: str, limit: int) -> str:
         kept = kept[: kept.rfind("%")]
     # The cut may go through a character of several bytes; its rest is dropped.
     return unquote(kept, errors="ignore") + "…"
+
+
+@contextmanager
+def closing_is_a_failure(target: str) -> Iterator[None]:
+    """Around the wait for a call. When its channel is closed, grpc raises CancelledError in a task
+    that nobody has cancelled, and that task would end without a word.
+
+    :raises BlixardError: UNAVAILABLE in its place.
+    """
+    try:
+        yield
+    except asyncio.CancelledError:
+        task = asyncio.current_task()
+        if task is None or task.cancelling():
+            raise
+        raise unavailable(target, "the connection was closed") from None

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.grpc.errors import said_now
+from blixard.transport.grpc.errors import closing_is_a_failure, said_now
 from blixard.transport.grpc.peer.channels import Channels, Connection, Lane
 from blixard.transport.lines import IMAGE, SNAPSHOT, STANDBY
 from blixard.transport.unreachable import Unreachable
@@ -73,7 +73,8 @@ class Stream:
     async def read(self) -> bytes:
         """As Line.read."""
         try:
-            frame = await self._call.read()
+            with closing_is_a_failure(self.target):
+                frame = await self._call.read()
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
             raise self._why(error) from error
         if frame is grpc.aio.EOF:
@@ -83,7 +84,8 @@ class Stream:
     async def write(self, frame: bytes) -> None:
         """As Line.write."""
         try:
-            await self._call.write(frame)
+            with closing_is_a_failure(self.target):
+                await self._call.write(frame)
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
             raise self._why(error) from error
 
@@ -95,9 +97,10 @@ class Stream:
     async def finish(self) -> None:
         """As Line.finish."""
         try:
-            await self._call.done_writing()
-            while await self._call.read() is not grpc.aio.EOF:
-                continue
+            with closing_is_a_failure(self.target):
+                await self._call.done_writing()
+                while await self._call.read() is not grpc.aio.EOF:
+                    continue
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
             raise self._why(error) from error
 

@@ -18,6 +18,7 @@ class Relay:
         self._generation = 0
         self.port = 0
         self.connections = 0
+        self.called = asyncio.Event()
 
     async def __aenter__(self) -> Self:
         self._server = await asyncio.start_server(self._relay, "127.0.0.1", 0)
@@ -38,6 +39,7 @@ class Relay:
 
     async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
+        self.called.set()
         generation = self._generation
         await self._passing.wait()
         with suppress(OSError):

@@ -19,6 +19,7 @@ from blixard.security.principal import Principal
 from blixard.services.call import Call
 from tests.support.scripted import ScriptedDispatcher
 from tests.support.tasks import begin
+from tests.transport.grpc.peer.relay import Relay
 from tests.transport.grpc.peer.rig import PATIENCE, Net
 
 ANNA = Principal(kind="token", name="änna \n", role=Role.OPERATOR, tenant="t1")
@@ -140,3 +141,24 @@ async def test_calls_of_a_removed_member_end_at_once() -> None:
         assert caught.value.code is Code.PERMISSION_DENIED
         with pytest.raises(BlixardError, match="no member of this cluster"):
             await one.wire.forwarder.unary(2, call(LIST, r.ListVmsRequest()))
+
+
+@pytest.mark.parametrize("streams", [False, True])
+async def test_a_call_that_waits_at_the_old_address_of_a_member_fails(streams: bool) -> None:
+    """It is not cancelled: a loop that made it would end without a word."""
+    net = Net()
+    async with net.node(1) as one, net.node(2), Relay(net.ports[2]) as old:
+        net.via[2] = old.port
+        old.cut()
+        forwarder = one.wire.forwarder
+        task = begin(
+            anext(forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web"))))
+            if streams
+            else forwarder.unary(2, call(LIST, r.ListVmsRequest()))
+        )
+        await old.called.wait()
+        one.wire.heard(2, f"127.0.0.1:{net.ports[2]}")
+        await asyncio.wait({task}, timeout=PATIENCE)
+    error = task.exception()
+    assert isinstance(error, BlixardError)
+    assert error.code is Code.UNAVAILABLE

@@ -135,3 +135,16 @@ async def test_entries_shared_by_messages_are_encoded_once() -> None:
     shared = encoder._shared[id(message.entries)][1]
     assert decode(encoder.encode(other), type=Message) == other
     assert encoder._shared[id(message.entries)][1] is shared
+
+
+async def test_a_member_that_moves_is_followed_while_its_old_address_is_silent() -> None:
+    net = Net()
+    async with net.node(1) as one, net.node(2) as two, Relay(net.ports[2]) as old:
+        net.via[2] = old.port
+        old.cut()
+        one.wire.send(2, [append(1)])
+        await old.called.wait()
+        one.wire.heard(2, f"127.0.0.1:{net.ports[2]}")
+        await one.engine.until(lambda: one.engine.lost == [2] or two.engine.indexes == [1])
+        one.wire.send(2, [append(2)])
+        await two.engine.until(lambda: 2 in two.engine.indexes)
