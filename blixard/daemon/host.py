@@ -9,6 +9,7 @@ import os
 import pwd
 import socket
 import struct
+import subprocess
 from functools import cache
 from pathlib import Path
 from uuid import UUID
@@ -90,6 +91,19 @@ def boot_id() -> str:
         return str(UUID(os.environ["BOOT_ID"]))
     except (KeyError, ValueError):
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def is_going_down() -> bool:
+    """Whether systemd runs this daemon, and shuts the host down or reboots it. Blocks briefly."""
+    if "NOTIFY_SOCKET" not in os.environ:
+        return False
+    try:
+        said = subprocess.run(
+            ["systemctl", "is-system-running"], capture_output=True, timeout=5, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    return said.stdout.strip() == b"stopping"
 
 
 @cache

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -128,8 +129,15 @@ class VmWork:
         await self._alone.start_vm(vm, said)
 
     async def close(self) -> None:
-        """Stop between steps, and keep the guests; one part's failure spares the others."""
+        """Stop between steps; one part's failure spares the others.
+
+        Guests run on, but for those with standby copies where the host goes down.
+        """
         async with AsyncExitStack() as stack:
             vms = (self._vms, self._migrations, self._boot, self._alone, self._old_disks)
             for part in (self._volumes, self._room, self._nat, *vms, self._holder, self._protect):
                 stack.push_async_callback(part.close)
+            if self._protect.guests() and await asyncio.to_thread(host.is_going_down):
+                # First: a guest that is reported off would stay off after the boot.
+                await self._vms.close()
+                await self._protect.shut_guests_down()

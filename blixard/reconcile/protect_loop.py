@@ -10,15 +10,21 @@ from contextlib import suppress
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
 from blixard.model.standby import StandbyRecord
+from blixard.reconcile.plan import is_off
 from blixard.reconcile.protector import Protector
+from blixard.reconcile.standby_plan import shuts_down_first
 from blixard.reconcile.standby_ports import StandbyPorts
+from blixard.vm.backend import DomainState
 
 _log = structlog.get_logger(__name__)
 
 LAST_CHANGES_SECONDS = 20.0
 """How long a guest's stop, and the daemon's, waits for the last changes to be sent."""
+GUESTS_SECONDS = 30.0
+"""How long guests get to shut down before their host does; systemd gives the daemon 90 in all."""
 LOOK_SECONDS = 60.0
 """How often holders are judged whatever happens: nobody announces that a silence is long."""
 AT_ONCE = 4
@@ -52,16 +58,53 @@ class ProtectLoop:
                     return
             _log.warning("the last changes have not reached every copy in time", uuid=uuid)
 
+    def guests(self) -> set[str]:
+        """Those that are to shut down before their host, by UUID."""
+        state = self._ports.vms.state()
+        return {vm.uuid for vm in state.vms_on(self._ports.vms.node) if shuts_down_first(state, vm)}
+
+    async def shut_guests_down(self) -> None:
+        """The host goes down, and with the daemon gone nobody would send what they write last.
+
+        `close` sends that. Nobody else may follow the hypervisor's events by now.
+        """
+        await self._send_all()  # the holders may be going down as well
+        backend, waiting = self._ports.vms.backend, set[str]()
+        try:
+            async with asyncio.timeout(GUESTS_SECONDS):
+                for uuid in self.guests():
+                    seen = await backend.observe(uuid)
+                    # A paused one writes nothing, and would have to go on to hear the button.
+                    if seen is not None and seen.state is DomainState.RUNNING:
+                        await backend.shutdown(uuid)
+                        waiting.add(uuid)
+                events = backend.events()
+                while waiting := {uuid for uuid in waiting if await self._is_on(uuid)}:
+                    await anext(events)
+        except (TimeoutError, BlixardError) as error:
+            _log.warning(
+                "guests have not shut down: their copies lack what they write from now on",
+                uuids=sorted(waiting),
+                error=str(error),
+            )
+
     async def close(self) -> None:
         """Send the last changes, for the host may be going down, and stop."""
         try:
-            await asyncio.gather(*map(self.send_last_changes, list(self._protectors)))
+            await self._send_all()
         finally:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
             await asyncio.gather(*(one.close() for one in self._protectors.values()))
             self._protectors.clear()
+
+    async def _send_all(self) -> None:
+        await asyncio.gather(*map(self.send_last_changes, list(self._protectors)))
+
+    async def _is_on(self, uuid: str) -> bool:
+        seen = await self._ports.vms.backend.observe(uuid)
+        return seen is not None and not is_off(seen)
 
     def _place(self, one: StandbyRecord) -> asyncio.Semaphore:
         return self._places[one.node, one.is_whole]

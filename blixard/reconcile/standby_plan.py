@@ -27,6 +27,12 @@ def is_left_alone(state: ClusterState, vm: VmRecord) -> bool:
     )
 
 
+def shuts_down_first(state: ClusterState, vm: VmRecord) -> bool:
+    """Whether the daemon shuts it down when its host goes down, to send what it writes last."""
+    has_copy = any(one.is_whole for one in vm.kept_standbys)
+    return has_copy and not vm.rest and not is_left_alone(state, vm)
+
+
 def is_current(vm: VmRecord, one: StandbyRecord) -> bool:
     """Whether a copy has all there is, and will until somebody does something to the VM."""
     return bool(one.at_rest) and one.at_rest == vm.rest

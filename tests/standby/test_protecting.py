@@ -24,6 +24,7 @@ from blixard.reconcile import protect_loop, standby_plan
 from blixard.services.protection import protection
 from blixard.standby import sending
 from blixard.standby.store import StandbyStore
+from blixard.vm.backend import DomainState
 from blixard.vm.checkpoints import BLOCK_BYTES
 from blixard.vm.fake import content
 from blixard.vm.layout import Layout
@@ -212,6 +213,37 @@ async def test_a_daemon_that_stops_sends_the_last_changes_and_goes_on_with_its_c
     await guest.hosts["n1"].start()
     await guest.until(lambda: guest.copy != before)
     assert guest.sent[-1][0] < 1024
+
+
+async def test_a_host_that_goes_down_sends_what_its_guest_writes_as_it_shuts_down(
+    guest: Guest,
+) -> None:
+    host = guest.hosts["n1"]
+
+    def writes_and_heeds(_uuid: str) -> bool:
+        guest.write(MIB, b"last words")
+        return False
+
+    host.faults.ignores_power_button = writes_and_heeds
+    await host.vms.close()
+    await host.protect.shut_guests_down()
+    assert await host.seen(guest.uuid) is DomainState.STOPPED
+    await host.protect.close()
+    assert await guest.recovered() == guest.disks()
+    assert guest.vm.state is VmState.RUNNING, "else it would stay off after the boot"
+
+
+async def test_a_guest_that_does_not_shut_down_holds_its_host_up_for_a_while_only(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(protect_loop, "GUESTS_SECONDS", 0.05)
+    host = guest.hosts["n1"]
+    host.faults.ignores_power_button = lambda _uuid: True
+    guest.write(MIB, b"so far")
+    await host.vms.close()
+    await host.protect.shut_guests_down()
+    assert await host.seen(guest.uuid) is DomainState.RUNNING
+    assert await guest.recovered() == guest.disks()
 
 
 @pytest.mark.parametrize("anew", [False, True])

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from tests.lab.moves.host import Host
@@ -31,6 +32,9 @@ _STORES = {"shared": "/mnt/shared/backups"}
 # The guest lives in its memory. Its files are in a tar behind its partition, and on its volume.
 _ON_ROOT = "dd bs=1M of=/dev/vda seek=64 conv=fsync"
 _FROM_ROOT = "dd bs=1M if=/dev/vda skip=64 count=8 2>/dev/null"
+_COUNT_AT = 100 << 20
+_COUNTS = f"""(while :; do n=$((n + 1)); printf %08d $n |
+dd bs=512 of=/dev/vda seek={_COUNT_AT // 512} conv=sync,fsync; done) >/dev/null 2>&1 &"""
 _VOLUME = "/dev/$(grep -l '^db1-data' /sys/block/*/serial | cut -d/ -f4)"
 
 
@@ -45,6 +49,7 @@ class Story:
             self.hosts_are_set_up,
             self.guests_write,
             self.a_host_is_only_cut_off,
+            self.a_host_is_shut_down,
             self.a_disk_is_deleted,
             self.a_new_cluster_restores,
         )
@@ -94,6 +99,26 @@ class Story:
         self._type("vm", "old-disk", "delete", old["id"], "--yes")
         assert not old_host.path(old["paths"][0]).parent.exists()
         yield f"{LOST} came back, ended the old guest, and kept its disk until that was deleted"
+
+    def a_host_is_shut_down(self) -> Iterator[str]:
+        """In order, while a guest writes all the time: its copy lacks nothing."""
+        self._inside("db2", _COUNTS)
+        self._copied(*VMS)
+        host, uuid = Host(self._lab, LOST), self._show("db2")["uuid"]
+        host.run("systemctl", "poweroff", "--no-block")
+        until(lambda: not host.init, "the host is off", SECONDS)
+        (disk,) = self._lab.disk(LOST).glob(f"**/blixard/vms/{uuid}/root.qcow2")
+        last = _count_on(disk)
+        self._type("vm", "recover", "db2", "--host-is-off")
+        read = f"dd bs=512 if=/dev/vda skip={_COUNT_AT // 512} count=1 2>/dev/null | head -c 8"
+        copied = int(self._inside("db2", read))
+        assert copied == last > 0, f"the copy ends with write {copied}, the disk with {last}"
+        self._lab("start", LOST)
+        for name in VMS:
+            self._inside(name, "true")
+        until(lambda: self._old_disks()[0]["state"] == "kept", "its disk is set aside", SECONDS)
+        self._type("vm", "migrate", "db2", "--to", LOST)
+        yield f"{LOST} was shut down: the copy of db2 had all {last} writes, the rest is on again"
 
     def a_disk_is_deleted(self) -> Iterator[str]:
         self._write("web1")
@@ -207,3 +232,11 @@ class Story:
             return all(taken[name] > now_ms for name in names)
 
         until(are_copied, f"{', '.join(names)} have new copies", SECONDS)
+
+
+def _count_on(disk: Path) -> int:
+    """The number that a guest wrote last, from the disk of a host that is off."""
+    alone = {"driver": "qcow2", "backing": None, "file": {"driver": "file", "filename": str(disk)}}
+    read = ["qemu-io", "--read-only", "-c", f"read -v {_COUNT_AT} 8", f"json:{json.dumps(alone)}"]
+    shown = subprocess.run(read, capture_output=True, text=True, check=True).stdout
+    return int(shown.splitlines()[0].split()[-1])
