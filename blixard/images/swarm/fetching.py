@@ -6,6 +6,7 @@ import threading
 import time
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -275,7 +276,8 @@ class Fetching:
                 work = self._open(self._manifest_of(node, link))
         patched = work.intake.patched
         sparing = self.order.max_bytes_per_second is not None or patched.is_used
-        link.send(m.encode(m.Alike(patched.alike, sparing, patched.packer)))
+        with suppress(LinkBroken):  # who has hung up has said why, and whom to ask instead
+            link.send(m.encode(m.Alike(patched.alike, sparing, patched.packer)))
         return work
 
     def _manifest_of(self, node: str, link: Link) -> Manifest:
