@@ -47,7 +47,8 @@ def move(stand: Stand, name: str, node: str) -> None:
 
 
 def db_reaches_web(stand: Stand) -> bool:
-    return in_guest(stand, "db", "wget", "-T", "5", "-qO-", "http://web/") == "hello\n"
+    page = in_guest(stand, "db", "timeout", "10", "wget", "-qO-", "http://web.blixard.internal/")
+    return page == "hello\n"
 
 
 def db_knows_no_web(stand: Stand) -> bool:
