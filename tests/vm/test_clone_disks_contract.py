@@ -188,17 +188,17 @@ async def test_the_next_backend_ends_a_job_that_nobody_waits_for(libvirt_host: L
     host = libvirt_host
     source, _, original = await pair(host)
     await start(host, source)
+    find = partial(backups.unsettled, owner=host.owner, directory=Path("/var/lib/libvirt"))
 
     def begin(connect: object) -> list[str]:
         boot = backups.look(connect, original=original, owner=host.owner).boot
         assert boot is not None
         files = {"vda": str(host.root / "copy.qcow2.partial")}
         backups.begin(connect, uuid=source.uuid, owner=host.owner, boot=boot, files=files)
-        return backups.unsettled(connect, owner=host.owner)
+        return find(connect)
 
     assert await asyncio.to_thread(over_its_own, host.uri, begin) == [source.uuid]
     await host.reopen()
-    find = partial(backups.unsettled, owner=host.owner)
     while await asyncio.to_thread(over_its_own, host.uri, find):
         await asyncio.sleep(0.1)
     await host.backend.snapshot_create(source.uuid, "no-job-is-left", "")
