@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -11,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Literal
 
@@ -157,6 +159,8 @@ def _counted(nets: Sequence[NetHost]) -> int:
 
 def libtorrent(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:
     """BitTorrent by libtorrent, as it comes."""
+    if find_spec("libtorrent") is None:
+        raise CannotMeasure("libtorrent is not installed")
 
     def command(torrent: Path, directory: Path, done: Path) -> list[str]:
         return [sys.executable, "-m", "bench.torrent_peer", str(torrent), str(directory), str(done)]
@@ -166,6 +170,8 @@ def libtorrent(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence
 
 def aria2(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:
     """BitTorrent by aria2, as it comes."""
+    if shutil.which("aria2c") is None:
+        raise CannotMeasure("aria2 is not installed")
 
     def command(torrent: Path, directory: Path, done: Path) -> list[str]:
         hook = done.with_suffix(".sh")
