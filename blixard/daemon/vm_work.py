@@ -137,7 +137,8 @@ class VmWork:
             vms = (self._vms, self._migrations, self._boot, self._alone, self._old_disks)
             for part in (self._volumes, self._room, self._nat, *vms, self._holder, self._protect):
                 stack.push_async_callback(part.close)
-            if self._protect.guests() and await asyncio.to_thread(host.is_going_down):
+            has_guests = bool(self._protect.guests())
+            if has_guests and await asyncio.to_thread(host.is_going_down):
                 # First: a guest that is reported off would stay off after the boot.
                 await self._vms.close()
                 await self._protect.shut_guests_down()
