@@ -86,7 +86,10 @@ async def test_a_closed_display_says_so_and_leaves_no_descriptor(host: Host, dom
         with pytest.raises(BlixardError) as caught:
             await stream.write(b"late")
         assert caught.value.code is Code.FAILED_PRECONDITION
-    assert descriptors() <= before  # fewer where an earlier test left one to close late
+    # libvirt closes a connection's descriptors later, on its own thread, and announces nothing.
+    async with asyncio.timeout(PATIENCE_SECONDS):
+        while descriptors() > before:
+            await asyncio.sleep(0.05)
 
 
 async def test_closing_wakes_a_reader(host: Host, domain: Domain):
