@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 import structlog
@@ -69,24 +69,14 @@ class ProtectLoop:
         `close` sends that. Nobody else may follow the hypervisor's events by now.
         """
         await self._send_all()  # the holders may be going down as well
-        backend, waiting = self._ports.vms.backend, set[str]()
+        bells = {uuid: asyncio.Event() for uuid in self.guests()}
+        ringing = spawn(self._ring_at_events(bells), name="protect", on_failure=self._on_failure)
         try:
-            async with asyncio.timeout(GUESTS_SECONDS):
-                for uuid in self.guests():
-                    seen = await backend.observe(uuid)
-                    # A paused one writes nothing, and would have to go on to hear the button.
-                    if seen is not None and seen.state is DomainState.RUNNING:
-                        await backend.shutdown(uuid)
-                        waiting.add(uuid)
-                events = backend.events()
-                while waiting := {uuid for uuid in waiting if await self._is_on(uuid)}:
-                    await anext(events)
-        except (TimeoutError, BlixardError) as error:
-            _log.warning(
-                "guests have not shut down: their copies lack what they write from now on",
-                uuids=sorted(waiting),
-                error=str(error),
-            )
+            # Each by itself: one that hangs or fails must not cost the others their last writes.
+            await asyncio.gather(*(self._shut_down(uuid, bell) for uuid, bell in bells.items()))
+        finally:
+            ringing.cancel()
+            await asyncio.gather(ringing, return_exceptions=True)
 
     async def close(self) -> None:
         """Send the last changes, for the host may be going down, and stop."""
@@ -101,6 +91,31 @@ class ProtectLoop:
 
     async def _send_all(self) -> None:
         await asyncio.gather(*map(self.send_last_changes, list(self._protectors)))
+
+    async def _ring_at_events(self, bells: Mapping[str, asyncio.Event]) -> None:
+        with suppress(BlixardError):  # then each guest gets all of its time
+            async for _ in self._ports.vms.backend.events():
+                for bell in bells.values():
+                    bell.set()
+
+    async def _shut_down(self, uuid: str, bell: asyncio.Event) -> None:
+        backend = self._ports.vms.backend
+        try:
+            async with asyncio.timeout(GUESTS_SECONDS):
+                seen = await backend.observe(uuid)
+                # A paused one writes nothing, and would have to go on to hear the button.
+                if seen is None or seen.state is not DomainState.RUNNING:
+                    return
+                await backend.shutdown(uuid)
+                while await self._is_on(uuid):
+                    await bell.wait()
+                    bell.clear()
+        except (TimeoutError, BlixardError) as error:
+            _log.warning(
+                "a guest has not shut down: its copies lack what it writes from now on",
+                uuid=uuid,
+                error=str(error) or f"it is still on after {GUESTS_SECONDS:g} s",
+            )
 
     async def _is_on(self, uuid: str) -> bool:
         seen = await self._ports.vms.backend.observe(uuid)

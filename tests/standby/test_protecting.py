@@ -246,6 +246,30 @@ async def test_a_guest_that_does_not_shut_down_holds_its_host_up_for_a_while_onl
     assert await guest.recovered() == guest.disks()
 
 
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_a_power_button_that_fails_keeps_no_other_guest_from_shutting_down(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch, hangs: bool
+) -> None:
+    host = guest.hosts["n1"]
+    await guest.hosts.vm("second", disk_mib=64, protect=guest.vm.spec.protect)
+    await guest.until(lambda: len(host.protect.guests()) == 2)
+    shutdown, pressed, other = host.backend.shutdown, [], asyncio.Event()
+
+    async def first_fails(uuid: str) -> None:
+        pressed.append(uuid)
+        if len(pressed) > 1:
+            other.set()
+            return await shutdown(uuid)
+        if hangs:
+            await other.wait()
+        raise BlixardError(Code.INTERNAL, "QEMU does not answer")
+
+    monkeypatch.setattr(host.backend, "shutdown", first_fails)
+    await host.vms.close()
+    await host.protect.shut_guests_down()
+    assert [await host.seen(one) for one in pressed] == [DomainState.RUNNING, DomainState.STOPPED]
+
+
 @pytest.mark.parametrize("anew", [False, True])
 async def test_after_a_cut_only_the_rest_is_sent(guest: Guest, anew: bool) -> None:
     holder, before = guest.hosts[guest.copy.node], guest.disks()
