@@ -95,7 +95,7 @@ class RoomLoop:
     async def _run(self) -> None:
         goes_on = True
         while goes_on:
-            here = self._here()
+            here, level = self._here(), self._ports.state().level
             try:
                 await self._look()
             except (BlixardError, OSError) as error:
@@ -103,7 +103,7 @@ class RoomLoop:
             await asyncio.sleep(LEAST_SECONDS)
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_SECONDS - LEAST_SECONDS):
-                    goes_on = await self._other_vms(here)
+                    goes_on = await self._change(here, level)
 
     def _here(self) -> frozenset[str]:
         """The VMs that have all of their files here: what is on its way the state counts itself."""
@@ -111,11 +111,16 @@ class RoomLoop:
         vms, load = state.residents.get(node), state.loads.get(node, NOTHING)
         return frozenset(vms or ()) - set(load.awaited)
 
-    async def _other_vms(self, before: frozenset[str]) -> bool:
-        """Wait until files of VMs have come or gone; False where the node stops."""
+    async def _change(self, before: frozenset[str], level: int) -> bool:
+        """Wait until files of VMs have come or gone, or an upgrade lets room be told at last.
+
+        False where the node stops.
+        """
         seen: tuple[object, ...] = ()
         async for _ in self._ports.watch():
             state, node = self._ports.state(), self._ports.node
+            if level < PLACEMENT_LEVEL <= state.level:
+                return True
             # Persistent maps: the very same set has not changed.
             now = state.residents.get(node), state.loads.get(node, NOTHING).awaited
             if seen and all(a is b for a, b in zip(seen, now, strict=True)):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -9,10 +11,11 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model.placement import RoomRecord
+from blixard.model.record import Outcome
 from blixard.model.vm import WaitCondition
 from blixard.reconcile import room_loop
 from blixard.reconcile.image_room import spare_bytes
-from blixard.reconcile.room_loop import due, measured
+from blixard.reconcile.room_loop import RoomLoop, RoomPorts, due, measured
 from blixard.state.cluster import ClusterState
 from tests.support.node import InProcessNode
 
@@ -76,4 +79,39 @@ async def test_a_node_tells_once_and_again_when_files_have_come(
     state = replace(state, nodes=state.nodes.insert("n2", replace(state.nodes["n1"], name="n2")))
     assert spare_bytes(state, "n1", stored) == 0, "VMs here need it"
     assert spare_bytes(state, "n2", stored) == 512
+    await node.stop()
+
+
+async def test_a_node_tells_as_soon_as_an_upgrade_lets_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(room_loop, "LEAST_SECONDS", 0.0)
+    node = InProcessNode(tmp_path)
+    await node.start(serve=False)
+    state, told = knowing(level=c.PLACEMENT_LEVEL - 1), asyncio.Queue[c.Body]()
+
+    async def upgrade() -> AsyncIterator[int]:
+        nonlocal state
+        yield 1
+        state = knowing()
+        yield 2
+        await asyncio.Event().wait()
+
+    async def propose(body: c.Body) -> Outcome:
+        told.put_nowait(body)
+        return await asyncio.Future()
+
+    ports = RoomPorts(
+        node="n1",
+        state=lambda: state,
+        watch=upgrade,
+        propose=propose,
+        images=node.images,
+        files=tmp_path,
+    )
+    loop = RoomLoop(ports, on_failure=node.defects.append)
+    loop.start()
+    async with asyncio.timeout(room_loop.LOOK_SECONDS / 2):
+        assert isinstance(await told.get(), c.ReportRoom)
+    await loop.close()
     await node.stop()
