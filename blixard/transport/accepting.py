@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from collections import deque
 from collections.abc import Callable
 
 import structlog
@@ -18,6 +19,8 @@ _BACKLOG = 1024
 _RETRY_SECONDS = 1.0
 _STEPS = 3
 _PAUSE_SECONDS_MAX = 0.01
+_SECONDS_EACH = 0.02
+_AT_ONCE_MAX = 32
 
 _log = structlog.get_logger(__name__)
 
@@ -27,7 +30,8 @@ class Acceptor:
 
     asyncio's own servers begin all TLS handshakes that there are in one turn of the event loop, at
     half a millisecond each and more; meanwhile nobody hears from a leader. Here they begin one by
-    one, none before its client has said something, and half of the time is left to others.
+    one, none before its client has said something, and half of the time is left to others. Where
+    calls make the loop's turns long, several begin together, or newcomers would wait for minutes.
 
     :param protocol: makes it, given the client's address; that is empty on a Unix socket.
     :param handshake_seconds: how long a client may take until TLS stands.
@@ -40,12 +44,15 @@ class Acceptor:
         self._handshake_seconds = handshake_seconds
         self._accepting: list[asyncio.Task[None]] = []
         self._arriving: dict[asyncio.Task[None], None] = {}
-        self._handshake = asyncio.Lock()
+        self._queue = deque[asyncio.Event]()
+        self._has_queue = asyncio.Event()
 
     def listen(self, listener: socket.socket, context: ssl.SSLContext | None = None) -> None:
         """Accept connections at a socket that is bound."""
         listener.setblocking(False)
         listener.listen(_BACKLOG)
+        if not self._accepting:
+            self._accepting.append(spawn(self._let_in(), name="accept", on_failure=_failed))
         self._accepting.append(
             spawn(self._accept(listener, context), name="accept", on_failure=_failed)
         )
@@ -105,11 +112,25 @@ class Acceptor:
                 await said.wait()
         finally:
             loop.remove_reader(sock)
-        async with self._handshake:
+        self._queue.append(turn := asyncio.Event())
+        self._has_queue.set()
+        await turn.wait()
+
+    async def _let_in(self) -> None:
+        """Give turns: to one client, or one for each `_SECONDS_EACH` of the last round."""
+        loop, at_once = asyncio.get_running_loop(), 1
+        while True:
+            if not self._queue:
+                at_once = 1
+                self._has_queue.clear()
+                await self._has_queue.wait()
+            for _ in range(min(at_once, len(self._queue))):
+                self._queue.popleft().set()
             begun = loop.time()
-            for _ in range(_STEPS):  # in which the one before has its handshake
+            for _ in range(_STEPS):  # in which these have their handshakes
                 await asyncio.sleep(0)
             await asyncio.sleep(min(loop.time() - begun, _PAUSE_SECONDS_MAX))
+            at_once = min(max(1, int((loop.time() - begun) / _SECONDS_EACH)), _AT_ONCE_MAX)
 
 
 def _left(error: BaseException) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -49,7 +50,8 @@ def first_words() -> bytes:
     return said.read()
 
 
-async def test_handshakes_that_come_together_leave_others_their_turns() -> None:
+async def handshakes_by_turn(seconds_a_turn: float) -> Counter[int]:
+    """Of many that come together, how many begin in each turn of a loop that is so busy."""
     turn, begun = 0, Counter[int]()
 
     def asked(*_: Any) -> None:
@@ -59,6 +61,7 @@ async def test_handshakes_that_come_together_leave_others_their_turns() -> None:
         nonlocal turn
         while begun.total() < CLIENTS:
             turn += 1
+            time.sleep(seconds_a_turn)  # noqa: ASYNC251 - stands for calls that hold the loop
             await asyncio.sleep(0)
 
     context = certificates().server_context()
@@ -70,9 +73,22 @@ async def test_handshakes_that_come_together_leave_others_their_turns() -> None:
             writer.write(words)
         async with asyncio.timeout(60):
             await count()
-        assert max(begun.values()) <= 2, begun
         for _, writer in opened:
             writer.close()
+    return begun
+
+
+async def test_handshakes_that_come_together_leave_others_their_turns(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(accepting, "_SECONDS_EACH", 60.0)  # however busy this machine is
+    begun = await handshakes_by_turn(0)
+    assert max(begun.values()) <= 2, begun
+
+
+async def test_calls_that_keep_the_loop_busy_keep_nobody_out() -> None:
+    begun = await handshakes_by_turn(0.02)
+    assert max(begun) < 2 * CLIENTS, "one by one, each takes five turns"
 
 
 async def test_who_says_nothing_is_dropped_and_others_come_in() -> None:
