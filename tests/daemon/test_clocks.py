@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -98,12 +99,14 @@ async def test_of_two_both_take_changes_and_show_the_difference(daemons: Daemons
     for wrong in hosts.values():  # the one that leads, and the other one
         wrong.clock.set(SIX_HOURS)
 
-        async def is_seen() -> bool:
-            clocks = [(await hosts["n1"].member(name)).clock for name in hosts]
+        async def is_seen_by(host: Host) -> bool:
+            clocks = [(await host.member(name)).clock for name in hosts]
             known = [clock.ahead_ms for clock in clocks if clock is not None]
             return len(known) == 2 and abs(known[0] - known[1]) > 0.9 * SIX_HOURS * 1000
 
-        await until(is_seen)
+        # By both: who last heard the other's wrong time, and now has it too, takes it for agreed.
+        for host in hosts.values():
+            await until(partial(is_seen_by, host))
         for name, host in hosts.items():
             async with host.client() as client:
                 await client.create_token(f"{wrong.name}-wrong-at-{name}", Role.VIEWER)
