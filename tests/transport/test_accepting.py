@@ -61,7 +61,7 @@ async def handshakes_by_turn(seconds_a_turn: float) -> Counter[int]:
         nonlocal turn
         while begun.total() < CLIENTS:
             turn += 1
-            time.sleep(seconds_a_turn)  # noqa: ASYNC251 - stands for calls that hold the loop
+            time.sleep(seconds_a_turn)  # stands for calls that hold the loop
             await asyncio.sleep(0)
 
     context = certificates().server_context()
