@@ -31,6 +31,8 @@ LOOK_SECONDS = 60.0
 """How often to look whatever happens."""
 RETRY_SECONDS = (2.0, 10.0, 60.0, 300.0)
 """How long to leave an image alone after the first failure, the second, and so on."""
+REST_SECONDS = 0.1
+"""After a change, so that a burst of them is one look."""
 AT_ONCE = 2
 """So many images are fetched at a time that no VM waits for."""
 
@@ -81,6 +83,7 @@ class ImageLoop:
             if len(seen) != len(now) or any(a is not b for a, b in zip(seen, now, strict=True)):
                 seen = now
                 self._bell.set()
+                await asyncio.sleep(REST_SECONDS)
 
     async def _run(self) -> None:
         while True:

@@ -13,7 +13,7 @@ from blixard.model.record import ImageRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images import DAY_MS, Want, asked_for, contents, predicted, sources
 from blixard.state.cluster import ClusterState
-from blixard.state.replicas import why_kept
+from blixard.state.replicas import is_used_on, why_kept
 
 FULL_PERCENT = 95
 """From here on copies go that nobody needs."""
@@ -76,10 +76,16 @@ def spare_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -> in
     known = contents(state)
     found = 0
     for sha256, size in stored.items():
-        holders = sources(known.get(sha256, []))
-        if node in holders and not why_kept(state, sha256, node, holders):
+        if _may_go(state, sha256, node, sources(known.get(sha256, []))):
             found += size
     return found
+
+
+def _may_go(state: ClusterState, sha256: str, node: str, holders: frozenset[str]) -> bool:
+    # For most copies that is the answer; `why_kept` looks at all VMs of the node to name one.
+    if node not in holders or is_used_on(state, node, sha256):
+        return False
+    return not why_kept(state, sha256, node, holders)
 
 
 def drops(
@@ -96,7 +102,7 @@ def drops(
     spare: list[tuple[tuple[int, int], Held]] = []
     for sha256, copy in copies.items():
         records = known.get(sha256, [])
-        if node not in sources(records) or why_kept(state, sha256, node, sources(records)):
+        if not _may_go(state, sha256, node, sources(records)):
             continue
         asked = asked_for(records, state.nodes[node]) is not None
         used_ms = _last_use(state, records, node, copy)

@@ -14,7 +14,7 @@ from blixard.model.base import Value
 from blixard.model.record import LAUNCHES_FORGOTTEN_MS, ImageRecord, NodeRecord, VmRecord
 from blixard.model.transfer import Priority
 from blixard.state.cluster import ClusterState
-from blixard.state.replicas import selects, users_on, wanted_replicas
+from blixard.state.replicas import is_used_on, selects, users_on, wanted_replicas
 
 ZONE, REGION = "zone", "region"
 """The labels of a node that say what it may fail together with."""
@@ -58,7 +58,7 @@ def wants(
     here = state.nodes.get(node)
     if here is None or not here.shares_images:
         return ()
-    needed, guesses, waited = users_on(state, node), predicted(state, node), missing_ms or {}
+    guesses, waited = predicted(state, node), missing_ms or {}
     standbys = (state.vms[uuid] for uuid in sorted(state.holdings.get(node, ())))
     held = {sha256: vm for vm in standbys for _, sha256 in vm.images}
     found = []
@@ -70,8 +70,8 @@ def wants(
         if any(node in image.damaged_on for image in records):
             # Where there is none at all, the VM's own worker fetches it.
             reason = Priority.REPLICA, "the copy here is damaged or gone"
-            if sha256 in needed:
-                who = user_named(state, needed[sha256])
+            if (user := users_on(state, node).get(sha256)) is not None:
+                who = user_named(state, user)
                 reason = Priority.BOOT, f"{who} needs it, and the copy here is damaged or gone"
         if reason is None and sha256 in held:
             reason = Priority.REPLICA, f"the copy of {user_named(state, held[sha256])} needs it"
@@ -138,7 +138,7 @@ def others_fetching(state: ClusterState, records: list[ImageRecord], node: str) 
     wanting = {
         one.name
         for one in state.nodes.values()
-        if asked_for(records, one) is not None or sha256 in users_on(state, one.name)
+        if asked_for(records, one) is not None or is_used_on(state, one.name, sha256)
     }
     wanting.update(node for image in records for node in image.damaged_on)
     wanting.update(islice(_by_spread(state, records), copies_missing(state, records)))

@@ -15,6 +15,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
 from blixard.reconcile.permits import keep
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.residents import Vms, changed
 from blixard.reconcile.worker import Worker
 from blixard.state.addresses import subnet_of
 
@@ -53,22 +54,22 @@ class ReconcileLoop:
         self._workers.clear()
 
     async def _follow_state(self) -> None:
-        ours: dict[str, int] = {}
+        ours: Vms = {}
         subnet = subnet_of(self._ports.state(), self._ports.node)
         async for _ in self._ports.watch():
-            now = {vm.uuid: vm for vm in self._ports.state().vms_on(self._ports.node)}
+            now = self._ports.vms_here()
             try:
                 keep(self._ports.permits, now)
             except BlixardError as error:
                 _log.error("not every VM has its permit", error=str(error))
-            for uuid, record in now.items():
+            for vm in changed(ours, now):
                 # Not for a report: it is what the VM's own worker has just seen.
-                if ours.get(uuid) != record.revision:
-                    self._ring(uuid)
+                if vm.uuid not in ours or ours[vm.uuid].revision != vm.revision:
+                    self._ring(vm.uuid)
             for uuid in ours.keys() - now.keys():
                 if (worker := self._workers.pop(uuid, None)) is not None:
                     await worker.close()
-            ours = {uuid: record.revision for uuid, record in now.items()}
+            ours = now
             if (told := subnet_of(self._ports.state(), self._ports.node)) != subnet:
                 subnet = told
                 self._ring_all()  # those on it can have other addresses now

@@ -24,7 +24,7 @@ class Offer(NamedTuple):
 
 def on_nat(vms: Iterable[VmRecord]) -> list[VmRecord]:
     """Those with an interface on it."""
-    # At each change, for all of the node's: a generator for each VM would take most of the time.
+    # At each change, for many: a generator for each VM would take most of the time.
     found = {vm.uuid: vm for vm in vms for nic in vm.spec.nics if nic.network == NAT_NETWORK}
     return list(found.values())
 

@@ -17,6 +17,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
 from blixard.reconcile.nat import Offer, offer, on_nat, remarks
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.residents import Vms, to_judge
 from blixard.state.addresses import subnet_of
 from blixard.vm.forwarding import Forwarding, Route
 
@@ -66,9 +67,11 @@ class NatLoop:
 
     async def _follow(self) -> None:
         """Ring where something has happened to a VM on nat."""
+        vms: Vms = {}
         async for _ in self._ports.watch():
-            state, node = self._ports.state(), self._ports.node
-            now = (on_nat(state.vms_on(node)), subnet_of(state, node))
+            before, vms = vms, self._ports.vms_here()
+            some = to_judge(before, vms, (vm.uuid for vm in self._seen[0]))
+            now = (on_nat(some), subnet_of(self._ports.state(), self._ports.node))
             if now != self._seen:
                 self._seen = now
                 self._for_ports.set()

@@ -23,10 +23,11 @@ def keep(files: PermitFiles, vms: Mapping[str, VmRecord]) -> None:
 
     :raises BlixardError: UNAVAILABLE where that is impossible now.
     """
-    for uuid in files.epochs.keys() - vms.keys():
+    epochs = files.epochs
+    for uuid in epochs.keys() - vms.keys():
         files.withdraw(uuid)
     for uuid, vm in vms.items():
-        if files.epochs.get(uuid) != vm.permit_epoch and vm.moving is UNSET:
+        if epochs.get(uuid) != vm.permit_epoch and vm.moving is UNSET:
             files.grant(uuid, vm.permit_epoch)
     files.enforce()
 

@@ -15,6 +15,7 @@ from blixard.model.record import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.reconcile.plan import is_off
 from blixard.reconcile.protector import Protector
+from blixard.reconcile.residents import Vms, to_judge
 from blixard.reconcile.standby_plan import shuts_down_first
 from blixard.reconcile.standby_ports import StandbyPorts
 from blixard.vm.backend import DomainState
@@ -127,12 +128,13 @@ class ProtectLoop:
     async def _follow_state(self) -> None:
         ports = self._ports.vms
         ours: dict[str, VmRecord] = {}
+        vms: Vms = {}
         around: tuple[object, ...] = ()
         async for _ in ports.watch():
-            state = ports.state()
+            state, earlier, vms = ports.state(), vms, ports.vms_here()
             now = {
                 vm.uuid: vm
-                for vm in state.vms_on(ports.node)
+                for vm in to_judge(earlier, vms, ours)
                 if vm.spec.protect.copies or vm.standbys
             }
             # Persistent maps: the very same one has not changed.

@@ -43,7 +43,7 @@ def advised(
         reply = await handle(ctx, request)
         if getattr(request, "state", None) is DesiredState.ABSENT:
             return reply
-        found = await asyncio.to_thread(_warnings, ctx.core.state, request, reply.vm)
+        found = await _warnings(ctx.core.state, request, reply.vm)
         if not found:
             return reply
         told: tuple[str, ...] = reply.warnings + found
@@ -67,15 +67,21 @@ def advised_at_last(
                 if item.vm is None:
                     yield item
                     continue
-                state = ctx.core.state
-                found = await asyncio.to_thread(_warnings, state, request, item.vm)
+                found = await _warnings(ctx.core.state, request, item.vm)
                 yield replace(item, warnings=item.warnings + found)
 
     return advising
 
 
-def _warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ...]:
+async def _warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ...]:
     spec = getattr(request, "spec", VmSpec())
+    subject = _subject(state, request, spec, vm)
+    if spec.user_data or spec.network_config or subject.network_config:
+        return await asyncio.to_thread(_found, state, request, spec, subject)
+    return _found(state, request, spec, subject)  # no text to parse: a thread would cost more
+
+
+def _found(state: ClusterState, request: Any, spec: VmSpec, subject: Subject) -> tuple[str, ...]:
     given = given_fields(spec, getattr(request, "update_mask", ()))
     found = []
     if "user_data" in given:
@@ -89,7 +95,7 @@ def _warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ..
         for one in nic.forwards or ()
         if not one.is_local
     ]
-    return (*found, *_same_addresses(state, _subject(state, request, spec, vm)))
+    return (*found, *_same_addresses(state, subject))
 
 
 def _subject(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) -> Subject:

@@ -7,6 +7,7 @@ the content has a name, nor one that something on its node needs.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -57,6 +58,12 @@ def users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
         for _, sha256 in vm.images:
             found.setdefault(sha256, vm)
     return found
+
+
+def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
+    """Whether `users_on` has the content. Ends at the first VM that needs it."""
+    uuids = chain(state.residents.get(node, ()), state.holdings.get(node, ()))
+    return any(one == sha256 for uuid in uuids for _, one in state.vms[uuid].images)
 
 
 def place(state: ClusterState, command: c.Command, body: c.PlaceImage) -> Step:
