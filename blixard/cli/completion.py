@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
+from blixard.cli import preload
 from blixard.model.errors import BlixardError
 
 if TYPE_CHECKING:
@@ -105,6 +106,7 @@ async def _ask(
     from blixard.client.aio import AsyncClient  # noqa: PLC0415 - slow
     from blixard.client.retry import RetryPolicy  # noqa: PLC0415
 
+    preload.aiohttp()
     client = AsyncClient(
         arguments["endpoint"],
         token=arguments["token"],

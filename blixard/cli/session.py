@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from blixard.cli import preload
 from blixard.cli.encodings import is_unicode
 from blixard.cli.settings import Output, Settings
 
@@ -42,6 +43,7 @@ class Session:
         from blixard.client.aio import AsyncClient  # noqa: PLC0415 - costs a third of the start
         from blixard.client.retry import RetryPolicy  # noqa: PLC0415
 
+        preload.aiohttp()
         return AsyncClient(
             self.settings.endpoint or DEFAULT_ENDPOINT,
             token=(self.settings.token or "").strip(),  # the CR of a file of variables

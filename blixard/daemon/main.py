@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import io
 import os
 import signal
@@ -149,10 +150,13 @@ async def _run(loaded: Loaded) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
 
+    gc.disable()  # imports make much and leave no garbage
     import structlog  # noqa: PLC0415 - after the configuration, which decides how it logs
 
     from blixard.daemon.wiring import Daemon  # noqa: PLC0415 - --help and --version stay quick
 
+    gc.freeze()  # nor does any later search have to look at them
+    gc.enable()
     log = structlog.get_logger("blixard.daemon")
     for warning in loaded.warnings:
         log.warning(warning)
