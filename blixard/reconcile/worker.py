@@ -299,7 +299,9 @@ class Worker:
 
     async def _define(self, record: VmRecord, seen: Observation | None) -> None:
         async with self._wanted(record) as wanted:
-            await self._ports.backend.define(wanted)
+            # `virsh undefine --remove-all-storage` removes the disk a moment after `check_disk`.
+            overlay = replace(wanted.overlay, must_exist=record.has_copy)
+            await self._ports.backend.define(replace(wanted, overlay=overlay))
         if seen is None and record.settled and record.report.state is VmState.FAILED:
             await self._report(record, defined(record))
 

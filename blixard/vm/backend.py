@@ -76,12 +76,14 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     :param base_path: absolute path of the base image; never written.
     :param base_format: ``raw`` or ``qcow2``; stated, never probed from the content.
     :param size_bytes: virtual size; at least the base's, a multiple of 512.
+    :param must_exist: where the file is missing, defining fails with CONFLICT and makes no new one.
     """
 
     path: str
     base_path: str
     base_format: str
     size_bytes: int
+    must_exist: bool = False
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):

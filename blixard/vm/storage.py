@@ -62,6 +62,8 @@ async def _prepare(domain: Domain, make_overlay: OverlayMaker, undo: AsyncExitSt
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
+        if domain.overlay.must_exist:  # known only now: it may go after any earlier look
+            raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} has just gone")
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
 

@@ -142,6 +142,23 @@ async def test_a_lost_disk_is_not_made_anew_and_the_copy_stays(guest: Guest) -> 
     await guest.until(lambda: not guest.hosts.state.old_disks)
 
 
+async def test_nor_is_one_that_goes_a_moment_after_its_domain(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host, check_disk = guest.hosts["n1"], worker.check_disk
+    disk = host.layout.vm(guest.uuid).disk
+
+    async def finds_it_still(*_: object) -> None:
+        monkeypatch.setattr(worker, "check_disk", check_disk)
+
+    monkeypatch.setattr(worker, "check_disk", finds_it_still)
+    await host.backend.undefine(guest.uuid, str(disk.parent))
+    guest.change(power=Power.RUNNING)
+    await guest.until(lambda: guest.vm.state is VmState.FAILED)
+    assert "blixard vm recover web1" in guest.vm.report.message
+    assert not disk.exists()
+
+
 async def test_a_copy_that_is_gone_starts_no_guest(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
