@@ -8,13 +8,14 @@ import signal
 import sys
 import zlib
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.support import command
 from tests.support.daemon import DaemonProcess, forking, scratch_directory
 
 # Hundreds of processes load the same code, among them every daemon: what one of them has compiled
@@ -47,6 +48,7 @@ def pytest_collection() -> None:
 def pytest_runtestloop() -> None:
     # Ten thousand tests and their modules stay to the end: no search for garbage has to see them.
     gc.freeze()
+    gc.set_threshold(20_000)  # and most of what a test makes is gone by then
     gc.enable()
 
 
@@ -114,9 +116,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 @pytest.fixture(scope="session", autouse=True)
-def forked_daemons(pytestconfig: pytest.Config) -> Iterator[None]:
-    """With --long there is time for each daemon to import its code."""
-    with nullcontext() if pytestconfig.getoption("--long") else forking():
+def forked_programs(pytestconfig: pytest.Config) -> Iterator[None]:
+    """With --long there is time for each daemon and command to import its code."""
+    with ExitStack() as stack:
+        if not pytestconfig.getoption("--long"):
+            stack.enter_context(forking())
+            stack.enter_context(command.forking())
         yield
 
 

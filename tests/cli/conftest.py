@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from structlog.testing import capture_logs
 
 from blixard.cli.main import main
 from blixard.model.image import Image, ImageFormat
@@ -52,6 +53,13 @@ async def endpoint(cluster: MemoryCluster, tmp_path: Path) -> AsyncIterator[str]
     await server.listen_unix(tmp_path / "api.sock")
     yield f"unix://{tmp_path}/api.sock"
     await server.close(grace_seconds=0.0)
+
+
+@pytest.fixture
+def silent_node() -> Iterator[None]:
+    """A node in this process would log to where the command writes."""
+    with capture_logs():
+        yield
 
 
 @pytest.fixture

@@ -14,6 +14,8 @@ from tests.cli.conftest import Run
 from tests.support.node import InProcessNode
 from tests.support.unix import short_folder
 
+pytestmark = pytest.mark.usefixtures("silent_node")
+
 
 @pytest.fixture
 async def endpoint(tmp_path: Path) -> AsyncIterator[str]:

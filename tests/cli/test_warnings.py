@@ -16,6 +16,8 @@ from tests.support.node import InProcessNode
 
 TABS = "#cloud-config\nusers:\n\t- name: anna\n"
 
+pytestmark = pytest.mark.usefixtures("silent_node")
+
 
 @pytest.fixture
 async def endpoint(tmp_path: Path) -> AsyncIterator[str]:
@@ -30,8 +32,8 @@ async def endpoint(tmp_path: Path) -> AsyncIterator[str]:
 
 
 def said(ran: Ran) -> str:
-    """The command's last line: the node in this process logs to the same place."""
-    return [line for line in ran.out.splitlines() if " [info " not in line][-1]
+    """The command's last line."""
+    return ran.out.splitlines()[-1]
 
 
 async def test_a_warning_is_a_line_on_standard_error(

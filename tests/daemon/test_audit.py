@@ -6,8 +6,6 @@ import asyncio
 import os
 import random
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -24,7 +22,8 @@ from blixard.security.audit import files
 from blixard.state.machine import StateMachine
 from tests.conftest import Daemons
 from tests.support.cluster import PATIENCE_SECONDS, Cluster
-from tests.support.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
+from tests.support.command import run_command
+from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 from tests.support.log import replayed
 
 KILLS = 6
@@ -58,14 +57,7 @@ def upload(daemon: DaemonProcess, client: Client) -> None:
 
 
 def cli(daemon: DaemonProcess, *arguments: str, **environment: str) -> tuple[int, str]:
-    done = subprocess.run(
-        [sys.executable, "-m", "blixard.cli", *arguments],
-        cwd=ROOT,
-        env={**os.environ, "BLIXARD_ENDPOINT": daemon.endpoint, **environment},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_command(*arguments, **{"BLIXARD_ENDPOINT": daemon.endpoint, **environment})
     return done.returncode, done.stdout + done.stderr
 
 

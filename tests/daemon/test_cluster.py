@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import socket
 import ssl
-import subprocess
-import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -21,7 +18,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
 from blixard.security.node_identity import names_of
 from tests.conftest import Daemons
-from tests.support.daemon import ROOT, DaemonProcess
+from tests.support.command import run_command
+from tests.support.daemon import DaemonProcess
 
 pytestmark = pytest.mark.slow
 
@@ -43,16 +41,7 @@ def host(daemons: Daemons, name: str) -> DaemonProcess:
 
 def blixard(daemon: DaemonProcess, *arguments: str, given: str = "") -> Any:
     """What the command writes as JSON, run on that host."""
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("BLIXARD_")}
-    done = subprocess.run(
-        [sys.executable, "-m", "blixard.cli", *arguments, "-o", "json"],
-        env=environment | {"PYTHONPATH": str(ROOT), "BLIXARD_ENDPOINT": daemon.endpoint},
-        input=given,
-        capture_output=True,
-        text=True,
-        check=False,
-        cwd=ROOT,
-    )
+    done = run_command(*arguments, "-o", "json", given=given, BLIXARD_ENDPOINT=daemon.endpoint)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 

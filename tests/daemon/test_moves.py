@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -17,7 +16,8 @@ from blixard.daemon.wiring import Daemon
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import Operation, OperationState
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.support.daemon import ROOT, scratch_directory
+from tests.support.command import run_command
+from tests.support.daemon import scratch_directory
 from tests.support.founder import ANY_PORT, Founder, free_address, settings_of
 
 pytestmark = pytest.mark.slow
@@ -92,10 +92,4 @@ async def ended(client: AsyncClient, one: Operation) -> tuple[str, str, Operatio
 
 
 def command(endpoint: str, *words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "blixard.cli", "--endpoint", endpoint, *words],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    return run_command("--endpoint", endpoint, *words)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from tests.support.command import run_command
 from tests.support.daemon import DaemonProcess, scratch_directory
 from tests.support.sshd import program, sshd
 
@@ -37,12 +37,7 @@ def test_the_command_imports_over_sftp(tmp_path: Path) -> None:
 
             def run(url: str) -> subprocess.CompletedProcess[str]:
                 words = ("image", "import", url, "--name", "far", "--version", "1")
-                return subprocess.run(
-                    [sys.executable, "-m", "blixard.cli", "--endpoint", daemon.endpoint, *words],
-                    capture_output=True,
-                    text=True,
-                    check=False,
-                )
+                return run_command("--endpoint", daemon.endpoint, *words)
 
             refused = run(f"sftp://{address}")
             assert refused.returncode != 0

@@ -148,10 +148,11 @@ class DaemonProcess:
         self._notifications.bind(str(path))
         environment = {k: v for k, v in os.environ.items() if not k.startswith("BLIXARD_")}
         environment |= {"PYTHONPATH": str(self.program), "NOTIFY_SOCKET": str(path)}
-        with self.log_path.open("ab") as log:
+        with self.log_path.open("ab") as log, Path(os.devnull).open("rb") as nothing:
             if _fork_servers and self.program is ROOT:
                 server = _fork_server(self.prelude)
-                self._process = server.run(self.command(), environment, log.fileno())
+                files = nothing.fileno(), log.fileno(), log.fileno()
+                self._process = server.run(self.command(), environment, files)
             else:
                 self._process = subprocess.Popen(
                     self.command(), cwd=self.program, env=environment, stdout=log, stderr=log

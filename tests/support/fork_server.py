@@ -1,6 +1,6 @@
-"""Starts daemons as forks of a process that has imported their code already.
+"""Starts daemons and commands as forks of a process that has imported their code already.
 
-Nine tenths of what a daemon's start costs are imports, and the tests start hundreds. A fork is a
+Nine tenths of what a start costs are imports, and the tests start hundreds. A fork is a
 process of its own like any other: it has its environment, takes signals, and ends with a code.
 """
 
@@ -32,13 +32,18 @@ class ForkServer:
         self._line: socket.socket | None = None
         self._lock = threading.Lock()
 
-    def run(self, command: Sequence[str], environment: Mapping[str, str], output: int) -> Fork:
-        """As Popen of `command`, which is ``python -c PROGRAM ARGUMENT...``."""
+    def run(
+        self, command: Sequence[str], environment: Mapping[str, str], files: Sequence[int]
+    ) -> Fork:
+        """As Popen of `command`, which is ``python -c PROGRAM ARGUMENT...``.
+
+        :param files: its standard input, output and error.
+        """
         request = json.dumps({"command": command, "environment": environment}).encode()
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs, self._lock:
             self._line = self._line or self._start()
-            socket.send_fds(self._line, [request], [theirs.fileno(), output])
+            socket.send_fds(self._line, [request], [theirs.fileno(), *files])
         return Fork(command, ours)
 
     def close(self) -> None:
@@ -104,22 +109,23 @@ def _serve(line: socket.socket) -> dict[str, Any]:
     """Returns in each fork, with its request."""
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
-        data, fds, _, _ = socket.recv_fds(line, _REQUEST_BYTES, 2)
+        data, fds, _, _ = socket.recv_fds(line, _REQUEST_BYTES, 4)
         if not data:
             sys.exit()
-        caller, output = socket.socket(fileno=fds[0]), fds[1]
+        caller, files = socket.socket(fileno=fds[0]), fds[1:]
         if os.fork() == 0:
             line.close()
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-            for standard in (1, 2):
-                os.dup2(output, standard)
-            os.close(output)
+            for standard, file in enumerate(files):
+                os.dup2(file, standard)
+                os.close(file)
             if pid := os.fork():
                 _watch(pid, caller)
             caller.close()
             return json.loads(data)
         caller.close()
-        os.close(output)
+        for file in files:
+            os.close(file)
 
 
 def _watch(pid: int, caller: socket.socket) -> None:
@@ -135,9 +141,11 @@ def _watch(pid: int, caller: socket.socket) -> None:
 
 
 def _main(fd: str, *modules: str) -> None:
+    gc.disable()
     for module in modules:
         importlib.import_module(module)
     gc.freeze()  # or each fork's first collection would copy all these pages
+    gc.enable()
     request = _serve(socket.socket(fileno=int(fd)))
     os.environ.clear()
     os.environ.update(request["environment"])

@@ -1,0 +1,56 @@
+"""The blixard command in a process of its own, for tests that only give it words and read its end.
+
+Whoever needs a terminal, signals or its start itself uses a Popen.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from tempfile import TemporaryFile
+
+from tests.support.daemon import ROOT
+from tests.support.fork_server import ForkServer
+
+SECONDS = 300.0
+
+_PROGRAM = "from blixard.cli.__main__ import start\nraise SystemExit(start())\n"
+_MODULES = ("blixard.cli.main", "blixard.transport.http.client", "pydantic.type_adapter")
+_fork_servers: list[ForkServer] = []
+
+
+@contextmanager
+def forking() -> Iterator[None]:
+    """Within it, commands start as forks, which is cheaper."""
+    _fork_servers.append(ForkServer(ROOT, _MODULES))
+    try:
+        yield
+    finally:
+        _fork_servers.pop().close()
+
+
+def run_command(*words: str, given: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+    """Run it with `given` as its input, and no settings of its own but these variables."""
+    command = [sys.executable, "-c", _PROGRAM, *words]
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("BLIXARD_")} | variables
+    with TemporaryFile("w+") as stdin, TemporaryFile("w+") as out, TemporaryFile("w+") as err:
+        stdin.write(given)
+        stdin.seek(0)
+        if _fork_servers:
+            files = stdin.fileno(), out.fileno(), err.fileno()
+            process = _fork_servers[0].run(command, environment, files)
+        else:
+            process = subprocess.Popen(
+                command, cwd=ROOT, env=environment, stdin=stdin, stdout=out, stderr=err
+            )
+        try:
+            code = process.wait(SECONDS)
+        finally:
+            process.send_signal(signal.SIGKILL)
+        out.seek(0)
+        err.seek(0)
+        return subprocess.CompletedProcess(words, code, out.read(), err.read())
