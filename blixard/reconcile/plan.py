@@ -290,6 +290,18 @@ def failed(record: VmRecord, message: str) -> VmReport:
     )
 
 
+def without_guest(said: VmReport) -> VmReport:
+    """A report of a VM that has no domain: whatever it was before, it does not run."""
+    if said.state not in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}:
+        return said
+    return VmReport(
+        state=VmState.STOPPED,
+        message=said.message,
+        power_generation=said.power_generation,
+        console_offset=said.console_offset,
+    )
+
+
 def defined(record: VmRecord) -> VmReport:
     """What to report once a VM that could not be defined before is defined after all."""
     return replace(record.report, state=VmState.STOPPED, message="")

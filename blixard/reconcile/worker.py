@@ -27,6 +27,7 @@ from blixard.model.vm import VmState
 from blixard.reconcile.addresses import due
 from blixard.reconcile.cloning import clone
 from blixard.reconcile.image_progress import Waiting
+from blixard.reconcile.image_wait import ImageWait
 from blixard.reconcile.permits import UNDER_PERMIT, require_permit
 from blixard.reconcile.plan import (
     Plan,
@@ -44,6 +45,7 @@ from blixard.reconcile.plan import (
     report,
     reset,
     update_due,
+    without_guest,
 )
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.restoring import take_files
@@ -96,12 +98,15 @@ class Worker:
         self._last_step: Step | None = None
         self._repeats = 0
         self._snapshots = Snapshots(uuid, ports)
+        self._images = ImageWait(uuid, ports, self._report)
+        self._has_no_domain = False
         self._closing = False
         self._task = spawn(self._run(), name=f"vm {uuid}", on_failure=on_failure)
 
     def ring(self, *, urgent: bool = False) -> None:
         """Something may have changed: look again. `urgent`: even where a retry is due later."""
         self._urgent |= urgent
+        self._images.end_if_deleted()
         self._bell.set()
 
     async def close(self) -> None:
@@ -147,7 +152,9 @@ class Worker:
 
     async def _round(self, record: VmRecord) -> Wake:
         """One look and at most one step."""
+        self._has_no_domain = False  # not known where the look fails
         seen = await self._ports.backend.observe(self._uuid)
+        self._has_no_domain = seen is None
         if seen is None or is_off(seen):
             self._stopping = None
         if self._given_up == record.revision and not record.deleting:
@@ -198,14 +205,8 @@ class Worker:
     async def _take(self, step: Step, record: VmRecord, seen: Observation | None) -> None:
         if step in _ON_AN_IMAGE:  # outside of a place: it may be long in coming
             await check_disk(self._ports, record)
-            told = Waiting(record, record.image, self._report)
-            await self._ports.images.restore(record.image_sha256, told)
-            if record.cdrom_sha256 is not UNSET and step is Step.DEFINE:
-                told = Waiting(record, record.spec.cdrom, self._report)
-                await self._ports.images.restore(record.cdrom_sha256, told)
-            if record.drivers_sha256 is not UNSET and step is Step.DEFINE:
-                told = Waiting(record, record.spec.drivers, self._report)
-                await self._ports.images.restore(record.drivers_sha256, told)
+            if not await self._images.come(record, discs=step is Step.DEFINE):
+                return
         if step in _IN_A_PLACE:
             async with self._ports.places:
                 await self._carry_out(step, record, seen)
@@ -351,6 +352,8 @@ class Worker:
 
         A refusal means that the record moved meanwhile; that change rings the bell again.
         """
+        if self._has_no_domain:
+            new = without_guest(new)
         if self._ports.state().level < SAVED_LEVEL:
             new = replace(new, saved=UNSET)  # a member of an older version would not keep it
         if self._ports.state().level < PLATFORM_LEVEL:
@@ -366,6 +369,8 @@ class Worker:
         if error.code in _PASSING or record.deleting:
             return await self._try_later(record, error)
         _log.error("vm step failed, giving up", vm=record.name, error=str(error))
+        if self._has_no_domain:
+            record = replace(record, report=without_guest(record.report))
         try:
             if record.reverting_to is None:
                 await self._report(record, failed(record, str(error)))

@@ -142,7 +142,17 @@ async def test_a_lost_disk_is_not_made_anew_and_the_copy_stays(guest: Guest) -> 
     await guest.until(lambda: not guest.hosts.state.old_disks)
 
 
-async def test_nor_is_one_that_goes_a_moment_after_its_domain(
+async def test_a_running_vm_whose_domain_and_disk_are_gone_is_not_called_running(
+    guest: Guest,
+) -> None:
+    host = guest.hosts["n1"]
+    async with host.hands.on(guest.uuid):  # nobody sees the guest end
+        await host.backend.undefine(guest.uuid, str(host.layout.vm(guest.uuid).directory))
+    await guest.until(lambda: guest.vm.state is VmState.FAILED)
+    assert "blixard vm recover web1" in guest.vm.report.message
+
+
+async def test_no_disk_is_made_for_one_that_goes_a_moment_after_its_domain(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host, check_disk = guest.hosts["n1"], worker.check_disk

@@ -214,6 +214,7 @@ class Host:
             standbys=StandbyStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
         )
         self.standbys = ports.standbys
+        self.hands = ports.hands
         moving = MigrationPorts(
             vms=ports,
             guests=self.backend,

@@ -1,0 +1,52 @@
+"""A VM's wait for the images that its node lacks. Its deletion does not wait for them."""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec import UNSET
+
+from blixard.model.record import VmRecord
+from blixard.reconcile.image_progress import Report, Waiting
+from blixard.reconcile.ports import Ports
+
+
+class ImageWait:
+    """Of one VM's worker. `report` is told how far the transfers are."""
+
+    def __init__(self, uuid: str, ports: Ports, report: Report) -> None:
+        self._uuid = uuid
+        self._ports = ports
+        self._report = report
+        self._waiting: asyncio.Timeout | None = None
+
+    async def come(self, record: VmRecord, *, discs: bool) -> bool:
+        """Have its image here, and its `discs`. False where the VM is deleted before that.
+
+        :raises BlixardError: why one cannot be had.
+        """
+        needed = [(record.image, record.image_sha256)]
+        if discs and record.cdrom_sha256 is not UNSET:
+            needed.append((record.spec.cdrom, record.cdrom_sha256))
+        if discs and record.drivers_sha256 is not UNSET:
+            needed.append((record.spec.drivers, record.drivers_sha256))
+        self._waiting = waiting = asyncio.timeout(None)
+        try:
+            async with waiting:
+                self.end_if_deleted()
+                for name, sha256 in needed:
+                    await self._ports.images.restore(sha256, Waiting(record, name, self._report))
+        except TimeoutError:
+            if not waiting.expired():
+                raise
+            return False
+        finally:
+            self._waiting = None
+        return True
+
+    def end_if_deleted(self) -> None:
+        """To be called when the VM's record has changed. The transfer goes on, for others."""
+        if self._waiting is not None and not self._waiting.expired():
+            record = self._ports.state().vms.get(self._uuid)
+            if record is not None and record.deleting:
+                self._waiting.reschedule(0)
