@@ -52,6 +52,11 @@ group_processes() {
     done < <(hierarchies)
 }
 
+# group_lives GROUP: looks twice, for one look can miss a process that just moves to a group below.
+group_lives() {
+    [ -n "$(group_processes "$1")" ] || [ -n "$(group_processes "$1")" ]
+}
+
 remove_group() {
     local hierarchy
     while read -r hierarchy; do
@@ -79,7 +84,7 @@ enter_booted() {
 # wait_until_booted GROUP LOG: returns when the system has started its services, as well as it could.
 wait_until_booted() {
     local state=none leader deadline=$((SECONDS + 300))
-    while [ $SECONDS -lt $deadline ] && [ -n "$(group_processes "$1")" ]; do
+    while [ $SECONDS -lt $deadline ] && group_lives "$1"; do
         leader=$(leader_of "$1")
         # It waits by itself as soon as systemd answers.
         if [ -n "$leader" ]; then state=$(enter_booted "$leader" systemctl is-system-running --wait 2>/dev/null) || true; fi
