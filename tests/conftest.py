@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 
 from tests.support import command
@@ -33,6 +34,12 @@ def pytest_configure() -> None:
     chance = [HealthCheck.too_slow, HealthCheck.filter_too_much]
     settings.register_profile("blixard", deadline=None, suppress_health_check=chance)
     settings.load_profile("blixard")
+    # Nodes in this process log as text. A traceback drawn with all its variables takes a second.
+    *processors, _ = structlog.get_config()["processors"]
+    plain = structlog.dev.ConsoleRenderer(
+        colors=False, exception_formatter=structlog.dev.plain_traceback
+    )
+    structlog.configure(processors=[*processors, plain])
     # A shell starts background jobs with SIGINT ignored, and what we start inherits that: then
     # no Ctrl-C that a test sends would arrive.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

@@ -464,10 +464,14 @@ async def test_a_clock_that_was_ahead_has_no_request_refused_once_it_is_right(
     assert (await node.apply("e", image="tiny", request_id=drawn)).changed
 
 
-@pytest.mark.parametrize("role", Role)
 @pytest.mark.parametrize("key", BY_KEY)
-async def test_roles_over_the_method_table(empty: InProcessNode, key: str, role: Role) -> None:
+async def test_roles_over_the_method_table(empty: InProcessNode, key: str) -> None:
     """Judged first, so a caller without the right learns nothing from validation."""
+    for role in Role:
+        await is_judged_first(empty, key, role)
+
+
+async def is_judged_first(empty: InProcessNode, key: str, role: Role) -> None:
     method = BY_KEY[key]
     may = allowed(role, Permission(method.permission))
     request = method.request()
@@ -478,25 +482,19 @@ async def test_roles_over_the_method_table(empty: InProcessNode, key: str, role:
         else:
             await empty.call(key, request, role=role, body=pieces(b""))
     except BlixardError as error:
-        assert (error.code is not Code.PERMISSION_DENIED) == may
+        assert (error.code is not Code.PERMISSION_DENIED) == may, role
         assert may or role.value in error.message
     else:
-        assert may
+        assert may, role
 
 
-@pytest.mark.parametrize(
-    "key",
-    [
-        method.key
-        for method in METHODS
-        if allowed(Role.ADMIN, Permission(method.permission)) and method.name != "HealthCheck"
-    ],
-)
-async def test_before_it_is_ready_a_node_says_why(empty: InProcessNode, key: str) -> None:
+async def test_before_it_is_ready_a_node_says_why(empty: InProcessNode) -> None:
     empty.node.reason = "recovering the state"
-    with pytest.raises(BlixardError, match="recovering") as caught:
-        await perform(empty, key, BY_KEY[key].request())
-    assert (caught.value.code, caught.value.retry_after) == (Code.UNAVAILABLE, 1.0)
+    for method in METHODS:
+        if allowed(Role.ADMIN, Permission(method.permission)) and method.name != "HealthCheck":
+            with pytest.raises(BlixardError, match="recovering") as caught:
+                await perform(empty, method.key, method.request())
+            assert (caught.value.code, caught.value.retry_after) == (Code.UNAVAILABLE, 1.0), method
     health = await empty.call("ClusterService/HealthCheck", r.HealthCheckRequest())
     assert (health.healthy, health.message) == (False, "recovering the state")
 

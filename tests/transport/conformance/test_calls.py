@@ -37,8 +37,13 @@ async def nothing() -> AsyncIterator[Value]:
         yield none
 
 
-@pytest.mark.parametrize("row", METHODS, ids=lambda row: row.key)
-async def test_every_method_round_trips(row: Method, wire: Opened, setting: Setting) -> None:
+async def test_every_method_round_trips(wire: Opened, setting: Setting) -> None:
+    for row in METHODS:  # on one wire: to open it takes longer than a call
+        setting.forget()
+        await round_trip(row, wire, setting)
+
+
+async def round_trip(row: Method, wire: Opened, setting: Setting) -> None:
     asked = sample(row.request)
     if row.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
         inputs = nothing() if row.kind is Kind.BIDIRECTIONAL else None

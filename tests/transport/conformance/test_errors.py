@@ -28,27 +28,26 @@ def same(left: BlixardError, right: BlixardError) -> bool:
     )
 
 
-@pytest.mark.parametrize("code", Code)
 @pytest.mark.parametrize(
     ("field", "retry_after"),
     [("", None), ("spec.nics[1].mac", 2.5), ("spec.labels[ü%]", 0.0)],
     ids=["bare", "full", "odd"],
 )
 async def test_every_code_with_its_details(
-    code: Code, field: str, retry_after: float | None, wire: Opened, setting: Setting
+    field: str, retry_after: float | None, wire: Opened, setting: Setting
 ) -> None:
-    error = BlixardError(
-        code, "no: 5 is too ✗ 100%\nsay less", field=field, retry_after=retry_after
-    )
-
     async def fail(call: Call) -> Value:
         raise error
 
     setting.dispatcher.on_unary(CREATE, fail)
-    with pytest.raises(BlixardError) as caught:
-        await wire.endpoint.unary(CREATE, r.CreateVmRequest())
-    assert same(caught.value, error)
-    assert [(key, ended) for _, key, ended in setting.observed] == [(CREATE.key, code.value)]
+    for code in Code:
+        setting.forget()
+        text = "no: 5 is too ✗ 100%\nsay less"
+        error = BlixardError(code, text, field=field, retry_after=retry_after)
+        with pytest.raises(BlixardError) as caught:
+            await wire.endpoint.unary(CREATE, r.CreateVmRequest())
+        assert same(caught.value, error), code
+        assert [(key, ended) for _, key, ended in setting.observed] == [(CREATE.key, code.value)]
 
 
 async def test_stream_that_fails_at_once(wire: Opened, setting: Setting) -> None:

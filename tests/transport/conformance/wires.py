@@ -51,6 +51,11 @@ class Setting:
         assert seconds >= 0
         self.observed.append((wire, method_key, code))
 
+    def forget(self) -> None:
+        """What was called and observed so far."""
+        self.dispatcher.calls.clear()
+        self.observed.clear()
+
 
 @dataclass
 class Opened:
