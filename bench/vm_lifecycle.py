@@ -25,6 +25,7 @@ from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError
+from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from blixard.vm.libvirt.accelerator import BOOT_DISK
 from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
@@ -150,6 +151,8 @@ async def _compare(
     pairs, cpu_seconds = Pairs([], []), 0.0
     async with AsyncClient(daemon.endpoint) as client:
         if not await client.images():
+            # The guests halt, and libvirt-python counts nobody's processors either.
+            await client.set_placement_rules(PlacementRules(enforced=False), ["enforced"])
             await client.upload_image(peer.base, "halt", "1")
             await _ours(client, (f"{prefix}warm",))
             await asyncio.to_thread(_theirs, peer, (f"{prefix}warm",))
