@@ -55,14 +55,18 @@ class ReconcileLoop:
 
     async def _follow_state(self) -> None:
         ours: Vms = {}
+        all_kept = False
         subnet = subnet_of(self._ports.state(), self._ports.node)
         async for _ in self._ports.watch():
             now = self._ports.vms_here()
+            news = changed(ours, now)
             try:
-                keep(self._ports.permits, now)
+                keep(self._ports.permits, now, news if all_kept else now.values())
+                all_kept = True
             except BlixardError as error:
+                all_kept = False
                 _log.error("not every VM has its permit", error=str(error))
-            for vm in changed(ours, now):
+            for vm in news:
                 # Not for a report: it is what the VM's own worker has just seen.
                 if vm.uuid not in ours or ours[vm.uuid].revision != vm.revision:
                     self._ring(vm.uuid)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec import UNSET
 
@@ -16,19 +16,20 @@ UNDER_PERMIT = {Step.START, Step.RESUME, Step.REVERT}
 """The steps after which a guest runs that did not before."""
 
 
-def keep(files: PermitFiles, vms: Mapping[str, VmRecord]) -> None:
+def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]) -> None:
     """Write the permits of a node's VMs, by UUID, and remove all others.
 
     The permit of a VM that moves is its operation's to write and to remove.
 
+    :param changed: those of them that have changed since this last succeeded.
     :raises BlixardError: UNAVAILABLE where that is impossible now.
     """
     epochs = files.epochs
     for uuid in epochs.keys() - vms.keys():
         files.withdraw(uuid)
-    for uuid, vm in vms.items():
-        if epochs.get(uuid) != vm.permit_epoch and vm.moving is UNSET:
-            files.grant(uuid, vm.permit_epoch)
+    for vm in (*changed, *(vms[uuid] for uuid in vms.keys() - epochs.keys())):
+        if vm.moving is UNSET:
+            files.grant(vm.uuid, vm.permit_epoch)
     files.enforce()
 
 

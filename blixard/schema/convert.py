@@ -29,11 +29,23 @@ V = TypeVar("V", bound=Value)
 
 
 class _Field(NamedTuple):
-    """How one field crosses. `put(message, value)` writes it; `get(message)` reads it."""
+    """How one field crosses. `put(message, value)` writes it; `get(message)` reads it.
+
+    `always`: an empty value is written too, for it differs from none.
+    """
 
     name: str
     put: Callable[[Any, Any], None]
     get: Callable[[Any], Any]
+    always: bool = False
+
+
+class _Reader(NamedTuple):
+    """Most fields of a message are absent: `absent` has what each is then, by name."""
+
+    absent: dict[str, Any]
+    mappings: tuple[str, ...]
+    getters: dict[str, Callable[[Any], Any]]
 
 
 def to_message(value: Value) -> Message:
@@ -48,7 +60,13 @@ def from_message(cls: type[V], message: Message) -> V:
 
     :raises BlixardError: INVALID_ARGUMENT for an enum number that this version does not know.
     """
-    return cls(**{field.name: field.get(message) for field in _plan(cls)})
+    absent, mappings, getters = _reader(cls)
+    fields = absent.copy()
+    for name in mappings:  # no two values share one
+        fields[name] = {}
+    for twin, _ in message.ListFields():
+        fields[twin.name] = getters[twin.name](message)
+    return cls(**fields)
 
 
 def encode(value: Value) -> bytes:
@@ -71,8 +89,18 @@ def decode(cls: type[V], data: bytes) -> V:
 
 
 def _fill(message: Message, value: Value) -> None:
-    for field in _plan(type(value)):
-        field.put(message, getattr(value, field.name))
+    for name, put, _, always in _plan(type(value)):
+        if (item := getattr(value, name)) or always:
+            put(message, item)
+
+
+@cache
+def _reader(cls: type[Value]) -> _Reader:
+    empty = message_class(cls.__name__)()
+    getters = {field.name: field.get for field in _plan(cls)}
+    absent = {name: get(empty) for name, get in getters.items()}
+    mappings = tuple(name for name, value in absent.items() if isinstance(value, dict))
+    return _Reader(absent, mappings, getters)
 
 
 @cache
@@ -80,7 +108,12 @@ def _plan(cls: type[Value]) -> tuple[_Field, ...]:
     hints = typing.get_type_hints(cls)
     twin = descriptor(cls.__name__).fields_by_name
     defaults = {field.name: field.default for field in msgspec.structs.fields(cls)}
-    return tuple(_field(twin[name], hints[name], defaults[name]) for name in hints)
+    return tuple(
+        _field(twin[name], hints[name], defaults[name])._replace(
+            always=twin[name].has_presence or twin[name].enum_type is not None
+        )
+        for name in hints
+    )
 
 
 def _field(twin: FieldDescriptor, hint: Any, default: Any) -> _Field:
