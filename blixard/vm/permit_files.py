@@ -58,12 +58,14 @@ class PermitFiles:
 
     def enforce(self) -> None:
         """Have the hook mind the permits, now that all are there that the node has."""
+        with suppress(OSError):
+            if os.readlink(self._pointer) == str(self._directory):  # noqa: PTH115 - at each change
+                return
         with _writing(self._pointer):
-            if not self._pointer.is_symlink() or self._pointer.readlink() != self._directory:
-                new = self._pointer.with_name(".permits.new")
-                new.unlink(missing_ok=True)
-                new.symlink_to(self._directory)
-                new.replace(self._pointer)
+            new = self._pointer.with_name(".permits.new")
+            new.unlink(missing_ok=True)
+            new.symlink_to(self._directory)
+            new.replace(self._pointer)
 
     def grant(self, uuid: str, epoch: int) -> None:
         """Let this host run a VM."""
