@@ -13,7 +13,7 @@ time that a command takes."""
 def start() -> int:
     """Run the command line and return the exit code."""
     gc.set_threshold(OBJECTS_OF_A_START)
-    from blixard.cli.main import main  # noqa: PLC0415 - after that
+    from blixard.cli.main import main  # noqa: PLC0415 - the threshold is for this import
 
     try:
         return main()

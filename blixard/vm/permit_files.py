@@ -59,7 +59,7 @@ class PermitFiles:
     def enforce(self) -> None:
         """Have the hook mind the permits, now that all are there that the node has."""
         with suppress(OSError):
-            if os.readlink(self._pointer) == str(self._directory):  # noqa: PTH115 - at each change
+            if self._pointer.readlink() == self._directory:
                 return
         with _writing(self._pointer):
             new = self._pointer.with_name(".permits.new")
