@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Protocol
 
+from blixard.aiokit.watermark import Minded
 from blixard.model.errors import BlixardError, Code
 
 
@@ -102,10 +103,11 @@ class Consensus(Protocol):
         """Wait until ``index`` is applied. Raises UNAVAILABLE when the engine stops before."""
         ...
 
-    def watch(self) -> AsyncIterator[int]:
+    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
         """The applied index now, then whenever it has grown, until the engine stops.
 
-        Level-triggered: a slow consumer sees only the newest.
+        Level-triggered: a slow consumer sees only the newest. With `minded`, a consumer is not
+        woken by entries that leave that as it was.
         """
         ...
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncIterator
 
+from blixard.aiokit.watermark import Minded
 from blixard.consensus.ports import Consensus
 from blixard.model.errors import BlixardError
 from blixard.model.record import Outcome
@@ -32,10 +33,10 @@ class MeteredConsensus:
         try:
             result = await self._engine.propose(payload)
         except BlixardError as error:
-            self._metrics.proposals.labels(error.code.value).inc()
+            self._metrics.count_proposal(error.code.value)
             raise
         refusal = result.code if isinstance(result, Outcome) else None
-        self._metrics.proposals.labels("ok" if refusal is None else refusal.value).inc()
+        self._metrics.count_proposal("ok" if refusal is None else refusal.value)
         self._metrics.commit_seconds.observe(time.perf_counter() - started)
         return result
 
@@ -52,9 +53,9 @@ class MeteredConsensus:
         """See the port."""
         await self._engine.wait_applied(index)
 
-    def watch(self) -> AsyncIterator[int]:
+    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
         """See the port."""
-        return self._engine.watch()
+        return self._engine.watch(minded)
 
     async def snapshot(self) -> None:
         """See the port."""

@@ -187,8 +187,8 @@ class MemberListener:
         )
         self._wire.serve(router)
         watch = self._node.consensus.watch
-        self._begin(pipeline.arrivals.follow(watch()), "deleted images")
-        self._begin(pipeline.sessions.follow(watch()), "revoked tokens")
+        self._begin(pipeline.arrivals.follow(watch), "deleted images")
+        self._begin(pipeline.sessions.follow(watch), "revoked tokens")
         return router
 
     async def renew(self, request: RenewCertificateRequest) -> RenewCertificateReply:
@@ -346,16 +346,15 @@ class MemberListener:
     async def _follow(self, wire: PeerWire, calls: MemberCalls) -> None:
         """End the calls of members that are removed."""
         before = self._node.state.removed_members
-        async for _ in self._node.consensus.watch():
+        async for _ in self._node.consensus.watch(lambda: (self._node.state.removed_members,)):
             after = self._node.state.removed_members
-            if after is not before:
-                for number in set(after) - set(before):
-                    await wire.forget(number)
-                    await calls.forget(number)
-                    if self._images is not None:
-                        await self._images.forget(number)
-                    if self._tunnels is not None:
-                        await self._tunnels.forget(number)
-                    for told in self.on_removal:
-                        told(number)
-                before = after
+            for number in set(after) - set(before):
+                await wire.forget(number)
+                await calls.forget(number)
+                if self._images is not None:
+                    await self._images.forget(number)
+                if self._tunnels is not None:
+                    await self._tunnels.forget(number)
+                for told in self.on_removal:
+                    told(number)
+            before = after

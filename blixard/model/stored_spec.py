@@ -7,10 +7,12 @@ older version can read a command that says nothing new. Pure.
 from __future__ import annotations
 
 from functools import cache
+from itertools import compress
+from operator import ne
 from typing import Any, cast
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
@@ -18,7 +20,7 @@ from blixard.model.vm import VmSpec
 _FIRST = 11
 """So many of VmSpec's fields are as old as the snapshot's format; newer ones follow them."""
 
-_EMPTY = VmSpec()
+_EMPTY = astuple(VmSpec())
 
 
 def stored(vm: VmRecord) -> VmRecord:
@@ -29,14 +31,12 @@ def stored(vm: VmRecord) -> VmRecord:
 
 def stored_spec(spec: VmSpec) -> VmSpec:
     """The spec to encode, and for nothing else."""
-    names = VmSpec.__struct_fields__
-    newer = tuple(n for n in names[_FIRST:] if getattr(spec, n) != getattr(_EMPTY, n))
-    if _FIRST + len(newer) == len(names):
-        return spec
-    kept = names[:_FIRST] + newer
-    return cast("VmSpec", _form(kept)(*(getattr(spec, name) for name in kept)))
+    values = astuple(spec)
+    kept = (True,) * _FIRST + tuple(map(ne, values[_FIRST:], _EMPTY[_FIRST:]))
+    return spec if all(kept) else cast("VmSpec", _form(kept)(*compress(values, kept)))
 
 
 @cache
-def _form(names: tuple[str, ...]) -> Any:
+def _form(kept: tuple[bool, ...]) -> Any:
+    names = compress(VmSpec.__struct_fields__, kept)
     return msgspec.defstruct("StoredSpec", [(name, Any) for name in names])

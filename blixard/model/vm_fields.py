@@ -1,14 +1,17 @@
 """The VM field table: one row a field of VmSpec, read by validation, diff, CLI and module docs.
 
 A row says what a value must be, what it is when left out, and when a change of it takes
-effect. A test holds the table against VmSpec and against the collection's documentation.
+effect. A test holds the table against VmSpec, whose order it has, and against the collection's
+documentation.
 """
 
 from __future__ import annotations
 
 from enum import StrEnum
 from itertools import compress
-from operator import attrgetter, ne
+from operator import ne
+
+from msgspec.structs import astuple
 
 from blixard.model.base import Value
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
@@ -389,13 +392,10 @@ FIELDS: tuple[Field, ...] = (
 
 BY_NAME: dict[str, Field] = {field.name: field for field in FIELDS}
 
-values = attrgetter(*BY_NAME)
-"""Of a spec: what it has in each field, in the order of the table."""
-
 
 def differing(old: VmSpec, new: VmSpec) -> list[Field]:
     """The fields in which two specs differ, in the order of the table."""
-    return list(compress(FIELDS, map(ne, values(old), values(new))))
+    return list(compress(FIELDS, map(ne, astuple(old), astuple(new))))
 
 
 def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:

@@ -7,7 +7,7 @@ members), never from what a caller sent: each new combination is a time series f
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
+from functools import cache, partial
 from itertools import product
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Info
@@ -102,6 +102,10 @@ class Metrics:
         self.standbys = StandbyMetrics(self.registry)
         self.transports = TransportMetrics(self.registry)
         self._vm_states: set[str] = set()
+        # To find a series by its labels takes longer than to count. None of these is ever removed.
+        self._requests = cache(self.requests.labels)
+        self._request_seconds = cache(self.request_seconds.labels)
+        self._proposals = cache(self.proposals.labels)
 
     def observe_request(
         self, *, wire: str, service: str, method: str, code: str, seconds: float
@@ -110,8 +114,12 @@ class Metrics:
 
         :param code: ``ok`` or an error code's value.
         """
-        self.requests.labels(wire, service, method, code).inc()
-        self.request_seconds.labels(wire, service, method).observe(seconds)
+        self._requests(wire, service, method, code).inc()
+        self._request_seconds(wire, service, method).observe(seconds)
+
+    def count_proposal(self, code: str) -> None:
+        """:param code: ``ok`` or an error code's value."""
+        self._proposals(code).inc()
 
     def set_vms(self, by_state: Mapping[str, int]) -> None:
         """Set the number of VMs in each state; a state seen before and now missing has none."""

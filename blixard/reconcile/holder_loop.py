@@ -103,11 +103,9 @@ class HolderLoop:
         task.add_done_callback(ended)
 
     async def _follow_state(self) -> None:
-        seen: object = None
-        async for _ in self._ports.watch():
-            if (now := self._ports.state().holdings.get(self._ports.node)) is not seen:
-                seen = now
-                self._bell.set()
+        ports = self._ports
+        async for _ in ports.watch(lambda: (ports.state().holdings.get(ports.node),)):
+            self._bell.set()
 
     async def _run(self) -> None:
         while True:

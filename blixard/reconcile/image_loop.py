@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.watermark import Watch
 from blixard.images.stored import StoredImage
 from blixard.model.command import PLACING_LEVEL
 from blixard.model.errors import BlixardError, Code
@@ -48,7 +49,7 @@ class ImageLoop:
         self,
         ports: CopyPorts,
         copies: ImageCopies,
-        watch: Callable[[], AsyncIterator[int]],
+        watch: Watch,
         *,
         sweep: Callable[[], Awaitable[None]],
         on_failure: Callable[[BaseException], None],
@@ -76,14 +77,9 @@ class ImageLoop:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _follow_state(self) -> None:
-        seen: tuple[object, ...] = ()
-        async for _ in self._watch():
-            now = _relevant(self._ports.state(), self._ports.node)
-            # Persistent maps: the very same one has not changed.
-            if len(seen) != len(now) or any(a is not b for a, b in zip(seen, now, strict=True)):
-                seen = now
-                self._bell.set()
-                await asyncio.sleep(REST_SECONDS)
+        async for _ in self._watch(lambda: _relevant(self._ports.state(), self._ports.node)):
+            self._bell.set()
+            await asyncio.sleep(REST_SECONDS)
 
     async def _run(self) -> None:
         while True:

@@ -15,7 +15,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
 from blixard.reconcile.permits import keep
 from blixard.reconcile.ports import Ports
-from blixard.reconcile.residents import Vms, changed
+from blixard.reconcile.residents import Residents
 from blixard.reconcile.worker import Worker
 from blixard.state.addresses import subnet_of
 
@@ -54,26 +54,25 @@ class ReconcileLoop:
         self._workers.clear()
 
     async def _follow_state(self) -> None:
-        ours: Vms = {}
+        ours = Residents(self._ports.node)
         all_kept = False
         subnet = subnet_of(self._ports.state(), self._ports.node)
         async for _ in self._ports.watch():
-            now = self._ports.vms_here()
-            news = changed(ours, now)
+            changes = ours.catch_up(self._ports.state())
+            news = [one.new for one in changes if one.new is not None]
             try:
-                keep(self._ports.permits, now, news if all_kept else now.values())
+                keep(self._ports.permits, ours.vms, news if all_kept else ours.vms.values())
                 all_kept = True
             except BlixardError as error:
                 all_kept = False
                 _log.error("not every VM has its permit", error=str(error))
-            for vm in news:
+            for uuid, old, new in changes:
                 # Not for a report: it is what the VM's own worker has just seen.
-                if vm.uuid not in ours or ours[vm.uuid].revision != vm.revision:
-                    self._ring(vm.uuid)
-            for uuid in ours.keys() - now.keys():
-                if (worker := self._workers.pop(uuid, None)) is not None:
+                if new is not None and (old is None or old.revision != new.revision):
+                    self._ring(uuid)
+            for uuid, _old, new in changes:
+                if new is None and (worker := self._workers.pop(uuid, None)) is not None:
                     await worker.close()
-            ours = now
             if (told := subnet_of(self._ports.state(), self._ports.node)) != subnet:
                 subnet = told
                 self._ring_all()  # those on it can have other addresses now

@@ -8,12 +8,13 @@ while.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.watermark import Watch
 from blixard.consensus.core.messages import ConfChange
 from blixard.consensus.raft.membership import Membership
 from blixard.model.command import PLACEMENT_LEVEL, Body, ChangeMember
@@ -39,7 +40,7 @@ class MemberPorts:
     node: str
     address: str
     state: Callable[[], ClusterState]
-    watch: Callable[[], AsyncIterator[int]]
+    watch: Watch
     read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
     membership: Membership
@@ -78,14 +79,12 @@ class MemberLoop:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _follow_state(self) -> None:
-        seen: tuple[object, ...] = ()
-        async for _ in self._ports.watch():
-            state = self._ports.state()
-            now = (state.members, state.nodes, state.cluster_id)
-            # Persistent maps: the very same one has not changed.
-            if len(seen) != len(now) or any(a is not b for a, b in zip(seen, now, strict=True)):
-                seen = now
-                self._bell.set()
+        async for _ in self._ports.watch(self._minded):
+            self._bell.set()
+
+    def _minded(self) -> tuple[object, ...]:
+        state = self._ports.state()
+        return state.members, state.nodes, state.cluster_id
 
     async def _follow_leader(self) -> None:
         async for _ in self._ports.membership.standings():

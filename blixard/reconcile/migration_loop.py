@@ -74,7 +74,7 @@ class MigrationLoop:
 
     async def _follow(self) -> None:
         table: HashTrieMap[str, OperationRecord] | None = None
-        async for _ in self._ports.vms.watch():
+        async for _ in self._ports.vms.watch(self._minded):
             state = self._ports.vms.state()
             if table is not state.operations:
                 table = state.operations
@@ -89,6 +89,10 @@ class MigrationLoop:
                 participant.look()  # an order for a VM can end its move
             for key in [key for key, one in self._taking_part.items() if one.done]:
                 await self._taking_part.pop(key).close()
+
+    def _minded(self) -> tuple[object, ...]:
+        state = self._ports.vms.state()
+        return (state,) if self._taking_part else (state.operations,)
 
     def _takes_part(self, one: OperationRecord, vm: VmRecord | None) -> bool:
         """Whether this node has something to do for an operation that nobody does yet."""

@@ -22,11 +22,9 @@ class Offer(NamedTuple):
     closed: list[tuple[str, Forward, str]]
 
 
-def on_nat(vms: Iterable[VmRecord]) -> list[VmRecord]:
-    """Those with an interface on it."""
-    # At each change, for many: a generator for each VM would take most of the time.
-    found = {vm.uuid: vm for vm in vms for nic in vm.spec.nics if nic.network == NAT_NETWORK}
-    return list(found.values())
+def is_on_nat(vm: VmRecord) -> bool:
+    """Whether it has an interface there."""
+    return any(nic.network == NAT_NETWORK for nic in vm.spec.nics)
 
 
 def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Offer:

@@ -15,9 +15,9 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
-from blixard.reconcile.nat import Offer, offer, on_nat, remarks
+from blixard.reconcile.nat import Offer, is_on_nat, offer, remarks
 from blixard.reconcile.ports import Ports
-from blixard.reconcile.residents import Vms, to_judge
+from blixard.reconcile.residents import Residents
 from blixard.state.addresses import subnet_of
 from blixard.vm.forwarding import Forwarding, Route
 
@@ -67,13 +67,12 @@ class NatLoop:
 
     async def _follow(self) -> None:
         """Ring where something has happened to a VM on nat."""
-        vms: Vms = {}
+        on_nat = Residents(self._ports.node, is_on_nat)
         async for _ in self._ports.watch():
-            before, vms = vms, self._ports.vms_here()
-            some = to_judge(before, vms, (vm.uuid for vm in self._seen[0]))
-            now = (on_nat(some), subnet_of(self._ports.state(), self._ports.node))
-            if now != self._seen:
-                self._seen = now
+            state = self._ports.state()
+            subnet = subnet_of(state, self._ports.node)
+            if on_nat.catch_up(state) or subnet != self._seen[1]:
+                self._seen = (list(on_nat.vms.values()), subnet)
                 self._for_ports.set()
                 self._for_names.set()
             await asyncio.sleep(REST_SECONDS)

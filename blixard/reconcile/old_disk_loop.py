@@ -51,14 +51,12 @@ class OldDiskLoop:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _follow(self) -> None:
-        table: object = None
-        async for _ in self._ports.watch():
-            if table is not (now := self._ports.state().old_disks):
-                table = now
-                for key in sorted(now):
-                    if key not in self._working and self._due(key) is not None:
-                        work = self._see_to(key)
-                        self._working[key] = spawn(work, name=key, on_failure=self._on_failure)
+        state = self._ports.state
+        async for _ in self._ports.watch(lambda: (state().old_disks,)):
+            for key in sorted(state().old_disks):
+                if key not in self._working and self._due(key) is not None:
+                    work = self._see_to(key)
+                    self._working[key] = spawn(work, name=key, on_failure=self._on_failure)
 
     def _due(self, key: str) -> OldDiskRecord | None:
         """The old disk, if this node has something to do about it."""

@@ -25,9 +25,11 @@ def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRe
     :raises BlixardError: UNAVAILABLE where that is impossible now.
     """
     epochs = files.epochs
-    for uuid in epochs.keys() - vms.keys():
-        files.withdraw(uuid)
-    for vm in (*changed, *(vms[uuid] for uuid in vms.keys() - epochs.keys())):
+    if epochs.keys() != vms.keys():
+        for uuid in epochs.keys() - vms.keys():
+            files.withdraw(uuid)
+        changed = (*changed, *(vms[uuid] for uuid in vms.keys() - epochs.keys()))
+    for vm in changed:
         if vm.moving is UNSET:
             files.grant(vm.uuid, vm.permit_epoch)
     files.enforce()

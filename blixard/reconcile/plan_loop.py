@@ -7,7 +7,7 @@ goes on where the old one was; only how long nothing could begin is counted anew
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -17,6 +17,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.watermark import Watch
 from blixard.consensus.raft.membership import Membership
 from blixard.model.command import AdvancePlan, BeginMigration, Body
 from blixard.model.errors import BlixardError, Code
@@ -45,7 +46,7 @@ class PlanPorts:
     """
 
     state: Callable[[], ClusterState]
-    watch: Callable[[], AsyncIterator[int]]
+    watch: Watch
     propose: Callable[[Body], Awaitable[Outcome]]
     membership: Membership
     age_ms: Callable[[], int]
@@ -95,22 +96,17 @@ class PlanLoop:
 
     async def _go_on(self) -> bool:
         """Take the next step, or wait until there may be one; False once the node stops."""
-        changes = self._ports.watch()
-        await anext(changes, None)  # how it is now: what comes later is not missed
         one = under_way(self._ports.state())
         if one is None:  # what was refused was part of the last one
             self._refused.clear()
             self._stuck_since = None
         elif await self._has_stepped(one):
             return True
-        seen = _basis(self._ports.state(), one)
+        changes = self._ports.watch(lambda: _basis(self._ports.state(), one))
+        await anext(changes, None)  # how it is now, and was for the decision: nothing came between
         with suppress(TimeoutError):
             async with asyncio.timeout(self._next_look()):
-                async for _ in changes:
-                    now = _basis(self._ports.state(), one)
-                    if any(a is not b for a, b in zip(now, seen, strict=True)):
-                        return True
-                return False
+                return await anext(changes, None) is not None
         return True
 
     def _next_look(self) -> float:

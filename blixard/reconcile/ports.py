@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+from blixard.aiokit.watermark import Watch
 from blixard.model.command import Body
 from blixard.model.record import Outcome, VmRecord
 from blixard.reconcile.hands import Hands
 from blixard.reconcile.image_copies import ImageCopies
-from blixard.reconcile.residents import Residents, Vms
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.standby.store import StandbyStore
 from blixard.state.cluster import ClusterState
@@ -38,7 +38,7 @@ class Ports:
 
     node: str
     state: Callable[[], ClusterState]
-    watch: Callable[[], AsyncIterator[int]]
+    watch: Watch
     read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
     files: Callable[[str], VmFiles]
@@ -53,8 +53,3 @@ class Ports:
     remarks: dict[str, str] = field(default_factory=dict)
     before_off: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
     hands: Hands = field(default_factory=Hands)
-    residents: Residents = field(default_factory=Residents)
-
-    def vms_here(self) -> Vms:
-        """This node's VMs, as the state has them now."""
-        return self.residents.of(self.state(), self.node)

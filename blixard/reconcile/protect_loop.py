@@ -6,16 +6,16 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from operator import is_not
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
-from blixard.model.record import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.reconcile.plan import is_off
 from blixard.reconcile.protector import Protector
-from blixard.reconcile.residents import Vms, to_judge
+from blixard.reconcile.residents import Residents
 from blixard.reconcile.standby_plan import shuts_down_first
 from blixard.reconcile.standby_ports import StandbyPorts
 from blixard.vm.backend import DomainState
@@ -127,30 +127,26 @@ class ProtectLoop:
 
     async def _follow_state(self) -> None:
         ports = self._ports.vms
-        ours: dict[str, VmRecord] = {}
-        vms: Vms = {}
+        ours = Residents(ports.node, lambda vm: bool(vm.spec.protect.copies or vm.standbys))
         around: tuple[object, ...] = ()
         async for _ in ports.watch():
-            state, earlier, vms = ports.state(), vms, ports.vms_here()
-            now = {
-                vm.uuid: vm
-                for vm in to_judge(earlier, vms, ours)
-                if vm.spec.protect.copies or vm.standbys
-            }
+            state = ports.state()
             # Persistent maps: the very same one has not changed.
             before, around = around, (state.nodes, state.images)
-            other = not before or any(a is not b for a, b in zip(before, around, strict=True))
-            for uuid, vm in now.items():
-                if uuid not in self._protectors:
+            if any(map(is_not, before, around)):
+                for protector in self._protectors.values():
+                    protector.ring()
+            changes = ours.catch_up(state)
+            for uuid, old, new in changes:
+                if old is None:
                     self._protectors[uuid] = Protector(
                         uuid, self._ports, self._place, on_failure=self._on_failure
                     )
-                elif other or ours.get(uuid) is not vm:
+                elif new is not None:
                     self._protectors[uuid].ring()
-            for uuid in ours.keys() - now.keys():
+            for uuid in [one.uuid for one in changes if one.new is None]:
                 await self._protectors[uuid].close()
                 del self._protectors[uuid]
-            ours = now
 
     async def _look_regularly(self) -> None:
         while True:

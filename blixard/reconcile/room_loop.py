@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +16,7 @@ import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.watermark import Watch
 from blixard.images.store import ImageStore
 from blixard.model.command import PLACEMENT_LEVEL, Body, ReportRoom
 from blixard.model.errors import BlixardError
@@ -42,7 +43,7 @@ class RoomPorts:
 
     node: str
     state: Callable[[], ClusterState]
-    watch: Callable[[], AsyncIterator[int]]
+    watch: Watch
     propose: Callable[[Body], Awaitable[Outcome]]
     images: ImageStore
     files: Path
@@ -116,19 +117,14 @@ class RoomLoop:
 
         False where the node stops.
         """
-        seen: tuple[object, ...] = ()
-        async for _ in self._ports.watch():
-            state, node = self._ports.state(), self._ports.node
-            if level < PLACEMENT_LEVEL <= state.level:
-                return True
-            # Persistent maps: the very same set has not changed.
-            now = state.residents.get(node), state.loads.get(node, NOTHING).awaited
-            if seen and all(a is b for a, b in zip(seen, now, strict=True)):
-                continue
-            seen = now
-            if self._here() != before:
+        async for _ in self._ports.watch(self._minded):
+            if level < PLACEMENT_LEVEL <= self._ports.state().level or self._here() != before:
                 return True
         return False
+
+    def _minded(self) -> tuple[object, ...]:
+        state, node = self._ports.state(), self._ports.node
+        return state.level, state.residents.get(node), state.loads.get(node, NOTHING).awaited
 
     async def _look(self) -> None:
         ports = self._ports

@@ -7,7 +7,7 @@ move finds it, looks whether its backup is there, and says how it went.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -15,6 +15,7 @@ from typing import Any, Protocol
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.watermark import Watch
 from blixard.config.time_zones import zone_or_utc
 from blixard.model.command import Body
 from blixard.model.errors import BlixardError, Code
@@ -59,7 +60,7 @@ class SchedulePorts:
 
     node: str
     state: Callable[[], ClusterState]
-    watch: Callable[[], AsyncIterator[int]]
+    watch: Watch
     propose: Callable[[Body], Awaitable[Outcome]]
     now_ms: Callable[[], int]
     backups: Backups
@@ -109,8 +110,9 @@ class ScheduleLoop:
             await asyncio.wait(tasks)
 
     async def _watch(self) -> None:
-        async for _ in self._ports.watch():
-            if self._ports.state().schedules:
+        state = self._ports.state
+        async for _ in self._ports.watch(lambda: (state(),) if state().schedules else ()):
+            if state().schedules:
                 self._news.set()
 
     async def _run(self) -> None:

@@ -47,13 +47,9 @@ class VolumeLoop:
         self._workers.clear()
 
     async def _follow(self) -> None:
-        seen: object = None
         known: dict[str, int] = {}
-        async for _ in self._ports.watch():
+        async for _ in self._ports.watch(lambda: (self._ports.state().volumes,)):
             volumes = self._ports.state().volumes
-            if volumes is seen:
-                continue  # persistent maps: the very same one has not changed
-            seen = volumes
             ours = {v.uuid: v for v in volumes.values() if v.node == self._ports.node}
             for uuid, volume in ours.items():
                 if known.get(uuid) != volume.revision:

@@ -20,6 +20,7 @@ import msgspec
 from google.protobuf.descriptor import EnumDescriptor, FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 from msgspec import UNSET, UnsetType
+from msgspec.structs import astuple, replace
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
@@ -41,11 +42,11 @@ class _Field(NamedTuple):
 
 
 class _Reader(NamedTuple):
-    """Most fields of a message are absent: `absent` has what each is then, by name."""
+    """Most fields of a message are absent: `absent` is the value that has none."""
 
-    absent: dict[str, Any]
+    absent: Any
     mappings: tuple[str, ...]
-    getters: dict[str, Callable[[Any], Any]]
+    by_number: dict[int, _Field]
 
 
 def to_message(value: Value) -> Message:
@@ -60,13 +61,15 @@ def from_message(cls: type[V], message: Message) -> V:
 
     :raises BlixardError: INVALID_ARGUMENT for an enum number that this version does not know.
     """
-    absent, mappings, getters = _reader(cls)
-    fields = absent.copy()
+    absent, mappings, by_number = _reader(cls)
+    fields: dict[str, Any] = {}
     for name in mappings:  # no two values share one
         fields[name] = {}
     for twin, _ in message.ListFields():
-        fields[twin.name] = getters[twin.name](message)
-    return cls(**fields)
+        name, _, get, _ = by_number[twin.number]
+        fields[name] = get(message)
+    value: V = replace(absent, **fields)
+    return value
 
 
 def encode(value: Value) -> bytes:
@@ -89,18 +92,18 @@ def decode(cls: type[V], data: bytes) -> V:
 
 
 def _fill(message: Message, value: Value) -> None:
-    for name, put, _, always in _plan(type(value)):
-        if (item := getattr(value, name)) or always:
+    for (_, put, _, always), item in zip(_plan(type(value)), astuple(value), strict=True):
+        if item or always:
             put(message, item)
 
 
 @cache
 def _reader(cls: type[Value]) -> _Reader:
     empty = message_class(cls.__name__)()
-    getters = {field.name: field.get for field in _plan(cls)}
-    absent = {name: get(empty) for name, get in getters.items()}
+    twins = descriptor(cls.__name__).fields_by_name
+    absent = {field.name: field.get(empty) for field in _plan(cls)}
     mappings = tuple(name for name, value in absent.items() if isinstance(value, dict))
-    return _Reader(absent, mappings, getters)
+    return _Reader(cls(**absent), mappings, {twins[one.name].number: one for one in _plan(cls)})
 
 
 @cache
@@ -112,7 +115,7 @@ def _plan(cls: type[Value]) -> tuple[_Field, ...]:
         _field(twin[name], hints[name], defaults[name])._replace(
             always=twin[name].has_presence or twin[name].enum_type is not None
         )
-        for name in hints
+        for name in cls.__struct_fields__
     )
 
 

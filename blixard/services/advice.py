@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from blixard.cloud_init import network, user_data
 from blixard.model import requests as r
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DesiredState, NicSpec, Vm, VmSpec
-from blixard.scheduler.vms import given_fields
 from blixard.services.core import Request
 from blixard.state.cluster import ClusterState
 
@@ -82,11 +81,11 @@ async def _warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[s
 
 
 def _found(state: ClusterState, request: Any, spec: VmSpec, subject: Subject) -> tuple[str, ...]:
-    given = given_fields(spec, getattr(request, "update_mask", ()))
+    given = getattr(request, "update_mask", ()) or ("user_data", "network_config", "nics")
     found = []
-    if "user_data" in given:
+    if spec.user_data and "user_data" in given:
         found += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
-    if "network_config" in given:
+    if spec.network_config and "network_config" in given:
         found += [f"network_config, {one}" for one in network.problems(spec.network_config)]
     found += [
         f"{one.listener} is open to all who reach the VM's host, where vm.forward_beyond_loopback "

@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 import structlog
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.watermark import Watch
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
 from blixard.state.cluster import ClusterState
@@ -58,15 +59,12 @@ class Arrivals:
         self._doubtful = True
         await self._sweep_if_doubtful()
 
-    async def follow(self, changes: AsyncIterator[int]) -> None:
-        """Remove the bytes of images that are deleted by a call on another node.
-
-        :param changes: as Consensus.watch.
-        """
+    async def follow(self, watch: Watch) -> None:
+        """Remove the bytes of images that are deleted by a call on another node."""
         images = self._state().images
-        async for _ in changes:
+        async for _ in watch(lambda: (self._state().images,)):
             before, images = images, self._state().images
-            if images is not before and any(key not in images for key in before):
+            if any(key not in images for key in before):
                 await self.forgotten()
 
     async def sweep(self) -> None:

@@ -243,12 +243,13 @@ class Judging(Protocol):
 class Request:
     """One call on its way through a service; `core` has the state as the caller sees it.
 
+    `digest` binds its id to it, and is not made for a call that changes nothing.
     `warnings` say what its commands took of a node that it does not have.
     """
 
     core: Core
     call: Call
-    digest: str
+    digest: Callable[[], str]
     judging: Judging
     warnings: list[str] = field(default_factory=list)
 
@@ -272,7 +273,10 @@ class Request:
         :raises BlixardError: the refusal that was recorded, or that the id was used for
             another request.
         """
-        outcome = recorded(self.core.state, self.call.request_id, self.digest)
+        state, request_id = self.core.state, self.call.request_id
+        if request_id not in state.results:
+            return None
+        outcome = recorded(state, request_id, self.digest())
         return None if outcome is None else self._accepted(outcome)
 
     async def commit(self, decide: Callable[[ClusterState], Decision]) -> Outcome | None:
@@ -386,7 +390,7 @@ class Request:
             body=body,
             principal=self.call.principal.describe(),
             request_id=self.call.request_id,
-            digest=self.digest,
+            digest=self.digest(),
             memo=decision.memo,
             caller=self.call.caller,
             method=self.call.method.key,

@@ -186,14 +186,13 @@ class Pipeline:
         check(call.request)
         check_kept(call, core.state)
         if call.method.effect is not Effect.REPLICATED:
-            return Request(core=core, call=call, digest="", judging=self._judging)
+            return Request(core=core, call=call, digest=lambda: "", judging=self._judging)
         if trouble := self._core.clocks.trouble:
             raise BlixardError(Code.UNAVAILABLE, trouble)
         if (request_id := self._request_id(call.request_id)) != call.request_id:
             call = replace(call, request_id=request_id)
-        return Request(
-            core=core, call=call, digest=digest(call, self._core.secrets), judging=self._judging
-        )
+        binding = partial(digest, call, self._core.secrets)
+        return Request(core=core, call=call, digest=binding, judging=self._judging)
 
     def _answers(self, call: Call) -> bool:
         """Whether a call is answered before the node is ready: it may have to lead the others."""

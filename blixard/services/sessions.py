@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
+from blixard.aiokit.watermark import Watch
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.security.identity import check_good
@@ -58,17 +59,18 @@ class Sessions:
         finally:
             self._limits.pop(limit, None)
 
-    async def follow(self, changes: AsyncIterator[int]) -> None:
-        """End what is under way by tokens that are revoked, on whichever node, or on VMs that move.
-
-        :param changes: as Consensus.watch.
-        """
+    async def follow(self, watch: Watch) -> None:
+        """End what is under way by tokens that are revoked, on any node, or on VMs that move."""
         tokens = self._state().tokens
-        async for _ in changes:
+        async for _ in watch(self._minded):
             before, tokens = tokens, self._state().tokens
             for limit, session in self._limits.items():
                 if (tokens is not before or self._lost(session)) and not limit.expired():
                     limit.reschedule(self._end(session))
+
+    def _minded(self) -> tuple[object, ...]:
+        state = self._state()
+        return (state.tokens, state.vms) if self._limits else (state.tokens,)
 
     def _lost(self, session: Session) -> bool:
         """Whether its VM belongs to a tenant by now that the caller may not act for."""

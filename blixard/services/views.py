@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from enum import Enum
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 
 import msgspec
@@ -19,7 +19,7 @@ from blixard.model.snapshot import SnapshotRecord
 from blixard.model.standby import Protect
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
-from blixard.model.vm_fields import BY_NAME, values
+from blixard.model.vm_fields import BY_NAME, differing
 from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.placement import why_elsewhere
 from blixard.scheduler.vms import Declared
@@ -31,8 +31,7 @@ from blixard.state.cordons import why_off
 from blixard.state.plans import node_state
 from blixard.state.silence import silent_since, why_unknown
 
-_PLAIN_HARDWARE = tuple((name, BY_NAME[name].default) for name in hardware.FIELDS)
-_ANYWHERE = PlacementSpec()
+_EMPTY = VmSpec()
 _DECLARED = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
 
 
@@ -118,20 +117,37 @@ def vm_text(declared: Declared | None) -> str:
     if declared is None:
         return ""
     spec, power, fingerprint, tenant, home = declared
-    shown: dict[str, Any] = dict(zip(BY_NAME, values(spec), strict=True))
-    shown["user_data"] = f"hmac-sha256:{fingerprint}" if fingerprint else ""
-    shown["labels"] = tuple(sorted(spec.labels.items()))
-    shown["placement"] = () if spec.placement == _ANYWHERE else _said(spec.placement)
-    for name, plain in _PLAIN_HARDWARE:
-        if shown[name] == plain:
-            del shown[name]
-    if not spec.protect.copies:
-        del shown["protect"]
+    entries = _empty_entries().copy()
+    for field in differing(_EMPTY, spec):
+        entries[field.name] = _spec_entry(field.name, getattr(spec, field.name))
+    if fingerprint:
+        entries["user_data"] = _entry("user_data", f"hmac-sha256:{fingerprint}")
     if tenant:
-        shown["tenant"] = tenant
+        entries["tenant"] = _entry("tenant", tenant)
     if home:
-        shown["node"] = home
-    return _entry("state", _DECLARED[power]) + "".join(map(_entry, shown, shown.values()))
+        entries["node"] = _entry("node", home)
+    return _entry("state", _DECLARED[power]) + "".join(entries.values())
+
+
+@cache
+def _empty_entries() -> dict[str, str]:
+    """By field, of a spec that says nothing: most fields of most VMs are so."""
+    return {name: _spec_entry(name, getattr(_EMPTY, name)) for name in BY_NAME}
+
+
+def _spec_entry(name: str, value: Any) -> str:
+    """The entry of a field; '' for one that is left out. User-data is never shown."""
+    if name == "user_data":
+        value = ""
+    elif name == "labels":
+        value = tuple(sorted(value.items()))
+    elif name == "placement":
+        value = _said(value)
+    elif name == "protect":
+        return _entry(name, value) if value.copies else ""
+    elif name in hardware.FIELDS and value == BY_NAME[name].default:
+        return ""
+    return _entry(name, value)
 
 
 def _said(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ...]], ...]:

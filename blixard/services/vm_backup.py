@@ -33,7 +33,7 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
     """How far it is, then the backup. Its id follows from the call's, so a repeat finds it."""
     core, call_id = ctx.core, ctx.call.request_id
     ctx.check_level(BACKUPS_LEVEL)
-    id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest}")
+    id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest()}")
     if ctx.repeated() is not None:
         found = await find(core, request.store, lambda label: label.id == id_)
         if not found.backups:

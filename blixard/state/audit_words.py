@@ -14,7 +14,7 @@ from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.record import ImageRecord, TokenRecord, VmRecord
 from blixard.model.schedule import DropSchedule, PutSchedule
 from blixard.model.vm_backup_commands import NoteVmBackups
-from blixard.model.vm_fields import FIELDS
+from blixard.model.vm_fields import differing
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.handover import images_with
@@ -54,8 +54,7 @@ def changed(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple
     """The names of the fields, a platform, a power order, a new name and another home."""
     if (old := before.vms.get(body.uuid)) is None:
         return ()
-    names = [row.name for row in FIELDS]
-    differ = [name for name in names if getattr(old.spec, name) != getattr(body.spec, name)]
+    differ = [row.name for row in differing(old.spec, body.spec)]
     power = () if body.power is None else (f"power={body.power.value}",)
     name = (f"name={body.new_name}",) if body.new_name else ()
     platform = () if body.platform is UNSET else (f"platform={body.platform}",)

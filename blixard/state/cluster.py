@@ -32,6 +32,7 @@ from blixard.model.volume import VolumeRecord
 from blixard.state.fullness import Fullness
 from blixard.state.groups import Groups
 from blixard.state.loads import Load
+from blixard.state.vm_writes import VmWrites
 
 LEVEL_BEFORE_MEMBERS = 2
 """What commands are written in where the log does not say it."""
@@ -52,7 +53,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     copied yet -> UUID of the VM it is copied from), `loads` (what guests take of each node),
     `holdings` (UUIDs of the VMs of which each node keeps a standby copy),
     `fullness` (see :mod:`blixard.state.fullness`) and `groups` (see :mod:`blixard.state.groups`)
-    are indexes, made anew from a snapshot; :mod:`blixard.state.vm_table` keeps them.
+    are indexes, made anew from a snapshot; :mod:`blixard.state.vm_table` keeps them, and
+    `vm_writes`, which no snapshot has.
 
     `level` is what commands are written in. `members` are those that should be in the log's
     configuration, by name; empty in the state of a log that began before there were any, until
@@ -69,6 +71,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     clock_ms: int = 0
     nodes: HashTrieMap[str, NodeRecord] = HashTrieMap()
     vms: HashTrieMap[str, VmRecord] = HashTrieMap()
+    vm_writes: VmWrites = VmWrites()
     vm_names: HashTrieMap[str, str] = HashTrieMap()
     residents: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     holdings: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()

@@ -20,8 +20,10 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         return _added(state, vm)
     if vm.state is not old.state:
         vm = replace(vm, since_ms=state.clock_ms)
+    vms = state.vms.insert(vm.uuid, vm)
     changed: dict[str, object] = {
-        "vms": state.vms.insert(vm.uuid, vm),
+        "vms": vms,
+        "vm_writes": state.vm_writes.after(state.vms, vms, vm.uuid),
         "groups": groups.moved(state.groups, old, vm, state.operations),
     }
     if not loads.is_unchanged(old, vm):
@@ -62,10 +64,11 @@ def _loads(
 
 def _added(state: ClusterState, vm: VmRecord) -> ClusterState:
     vm = replace(vm, created_at_ms=state.clock_ms, since_ms=state.clock_ms)
-    clones = state.clones
+    clones, vms = state.clones, state.vms.insert(vm.uuid, vm)
     return replace(
         state,
-        vms=state.vms.insert(vm.uuid, vm),
+        vms=vms,
+        vm_writes=state.vm_writes.after(state.vms, vms, vm.uuid),
         vm_names=state.vm_names.insert(vm.name, vm.uuid),
         residents=residents.arrived(state.residents, vm),
         holdings=holdings.moved(state.holdings, vm.uuid, None, vm),
@@ -79,9 +82,11 @@ def _added(state: ClusterState, vm: VmRecord) -> ClusterState:
 
 def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
     """The state without a VM that it has."""
+    vms = state.vms.remove(vm.uuid)
     return replace(
         state,
-        vms=state.vms.remove(vm.uuid),
+        vms=vms,
+        vm_writes=state.vm_writes.after(state.vms, vms, vm.uuid),
         vm_names=state.vm_names.remove(vm.name),
         residents=residents.left(state.residents, vm),
         holdings=holdings.moved(state.holdings, vm.uuid, vm, None),

@@ -59,7 +59,7 @@ class PermitFiles:
     def enforce(self) -> None:
         """Have the hook mind the permits, now that all are there that the node has."""
         with suppress(OSError):
-            if self._pointer.readlink() == self._directory:
+            if self._pointer.samefile(self._directory):
                 return
         with _writing(self._pointer):
             new = self._pointer.with_name(".permits.new")

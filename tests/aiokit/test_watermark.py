@@ -53,3 +53,48 @@ async def test_watchers_see_the_newest_each_at_their_own_pace() -> None:
     mark.close()
     assert [value async for value in slow] == [5]
     assert [value async for value in quick] == [5]
+
+
+async def test_who_minds_something_sleeps_through_other_changes() -> None:
+    mark, table = Watermark(), ["old"]
+    changes = mark.watch(lambda: (table,))
+    assert await anext(changes) == 0
+    waiting = begin(anext(changes))
+    await asyncio.sleep(0)
+    mark.advance(1)
+    await asyncio.sleep(0)
+    assert not waiting.done()
+    table = ["new"]
+    mark.advance(2)
+    assert await waiting == 2
+
+
+async def test_what_is_minded_is_not_missed_by_who_is_busy_or_at_the_end() -> None:
+    mark, tables = Watermark(), ()
+    changes = mark.watch(lambda: tables)
+    await anext(changes)
+    tables = ("one",)
+    mark.advance(1)
+    mark.advance(2)
+    assert await anext(changes) == 2
+    waiting = begin(anext(changes, None))
+    await asyncio.sleep(0)
+    mark.close()
+    assert await waiting is None
+
+
+async def test_a_cancelled_watcher_is_asked_no_more() -> None:
+    mark, asked = Watermark(), []
+
+    def minded() -> tuple[object, ...]:
+        asked.append(mark.value)
+        return ()
+
+    changes = mark.watch(minded)
+    await anext(changes)
+    waiting = begin(anext(changes))
+    await asyncio.sleep(0)
+    waiting.cancel()
+    await asyncio.wait({waiting})
+    mark.advance(1)
+    assert 1 not in asked

@@ -2,30 +2,61 @@
 
 from __future__ import annotations
 
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.reconcile.residents import Residents, changed, to_judge
-from tests.state.test_addresses import BASE, at, run, vm
+from blixard.reconcile.residents import Change, Residents
+from blixard.state import vm_table
+from blixard.state.cluster import ClusterState
+from blixard.state.vm_writes import KEPT
+from tests.state.test_addresses import BASE, at, vm
 
-ONE = run(BASE, c.CreateVm(vm=vm("one")))
-THREE = run(run(ONE, c.CreateVm(vm=vm("two"))), c.CreateVm(vm=at("n2", vm("far"))))
-
-
-def test_each_state_gives_its_own_vms_whatever_was_asked_before() -> None:
-    residents = Residents()
-    labelled = replace(THREE.vms["u-two"], revision=99)
-    later = replace(THREE, vms=THREE.vms.insert("u-two", labelled))
-    asked = [(state, node) for node in ("n1", "n2") for state in (BASE, ONE, THREE, later, ONE)]
-    asked += [(THREE, "n1"), (THREE, "n2")]
-    answers = [residents.of(state, node) for state, node in asked]
-    assert answers == [{one.uuid: one for one in state.vms_on(node)} for state, node in asked]
+NAMES = st.sampled_from(("one", "two", "three"))
+STEPS = st.tuples(st.sampled_from(("n1", "n2", "remove", "many", "snapshot", "look")), NAMES)
 
 
-def test_only_what_has_changed_or_was_chosen_is_judged() -> None:
-    residents = Residents()
-    before, now = residents.of(ONE, "n1"), residents.of(THREE, "n1")
-    assert [one.name for one in changed(before, now)] == ["two"]
-    assert changed(now, before) == []
-    assert [one.name for one in to_judge(before, now, ["u-gone", "u-two"])] == ["two"]
-    assert [one.name for one in to_judge(before, now, ["u-one"])] == ["one", "two"]
+def revised(state: ClusterState, name: str, node: str) -> ClusterState:
+    old = state.vm(name) or vm(name)
+    return vm_table.put(state, at(node, replace(old, revision=old.revision + 1)))
+
+
+def stepped(state: ClusterState, step: str, name: str) -> ClusterState:
+    if step == "remove":
+        return vm_table.remove(state, old) if (old := state.vm(name)) else state
+    if step == "snapshot":
+        return vm_table.filled(state, [one for one in state.vms.values() if one.name != name])
+    for _ in range(KEPT if step == "many" else 1):
+        state = revised(state, name, "n1" if step == "many" else step)
+    return state
+
+
+@given(st.lists(STEPS, max_size=20))
+def test_however_far_behind_it_finds_what_a_look_at_all_finds(steps: list[tuple[str, str]]) -> None:
+    state, residents, before = BASE, Residents("n1", lambda one: one.revision % 3 > 0), {}
+    for step, name in (*steps, ("look", "")):
+        if step != "look":
+            state = stepped(state, step, name)
+            continue
+        now = {one.uuid: one for one in state.vms_on("n1") if one.revision % 3}
+        pairs = [Change(uuid, before.get(uuid), now.get(uuid)) for uuid in sorted(before | now)]
+        assert sorted(residents.catch_up(state)) == [one for one in pairs if one.old is not one.new]
+        assert residents.vms == now
+        before = now
+
+
+def test_a_change_of_one_vm_takes_no_look_at_the_others() -> None:
+    state, looked = BASE, []
+    for number in range(50):
+        state = revised(state, f"vm{number}", "n1")
+    residents = Residents("n1", lambda one: not looked.append(one.name))
+    residents.catch_up(state)
+    looked.clear()
+    residents.catch_up(vm_table.remove(revised(state, "vm7", "n1"), state.vms["u-vm8"]))
+    assert looked == ["vm7"]
+    assert len(residents.vms) == 49
+
+
+def test_how_a_state_came_about_is_no_part_of_it() -> None:
+    state = revised(BASE, "one", "n1")
+    assert vm_table.filled(BASE, state.vms.values()) == state

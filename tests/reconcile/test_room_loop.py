@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from blixard.aiokit.watermark import Minded, Watermark
 from blixard.model import command as c
 from blixard.model.placement import RoomRecord
 from blixard.model.record import Outcome
@@ -90,12 +91,14 @@ async def test_a_node_tells_as_soon_as_an_upgrade_lets_it(
     await node.start(serve=False)
     state, told = knowing(level=c.PLACEMENT_LEVEL - 1), asyncio.Queue[c.Body]()
 
-    async def upgrade() -> AsyncIterator[int]:
+    applied = Watermark()
+
+    async def upgrade(minded: Minded | None = None) -> AsyncIterator[int]:
         nonlocal state
-        yield 1
-        state = knowing()
-        yield 2
-        await asyncio.Event().wait()
+        async for index in applied.watch(minded):
+            yield index
+            state = replace(state, level=c.PLACEMENT_LEVEL)
+            applied.advance(index + 1)
 
     async def propose(body: c.Body) -> Outcome:
         told.put_nowait(body)

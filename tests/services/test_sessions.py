@@ -45,7 +45,7 @@ async def by_token(
 
 @asynccontextmanager
 async def following(node: InProcessNode) -> AsyncIterator[None]:
-    task = begin(node.pipeline.sessions.follow(node.node.consensus.watch()))
+    task = begin(node.pipeline.sessions.follow(node.node.consensus.watch))
     try:
         yield
     finally:

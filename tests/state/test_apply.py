@@ -416,7 +416,7 @@ def test_a_snapshot_holds_every_table() -> None:
     stored = set(codec.Snapshot.__struct_fields__)
     indexes = {
         *("vm_names", "residents", "macs", "addresses", "clones", "loads", "groups", "fullness"),
-        *("holdings", "result_order"),
+        *("holdings", "result_order", "vm_writes"),
     }
     assert tables - stored == indexes
     assert stored - tables == {"format"}

@@ -10,7 +10,7 @@ from pathlib import Path
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.watermark import Watermark
+from blixard.aiokit.watermark import Minded, Watermark
 from blixard.consensus.core.messages import ConfChange, ConfState, Message
 from blixard.consensus.etcd.access import Access
 from blixard.consensus.etcd.client import EtcdClient
@@ -182,9 +182,9 @@ class EtcdEngine:
         if not await self._applied.reach(index):
             raise self._not_serving()
 
-    def watch(self) -> AsyncIterator[int]:
+    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
         """See `Consensus.watch`."""
-        return self._applied.watch()
+        return self._applied.watch(minded)
 
     async def snapshot(self) -> None:
         """See `Consensus.snapshot`."""

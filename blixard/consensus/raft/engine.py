@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Se
 
 import structlog
 
-from blixard.aiokit.watermark import Watermark
+from blixard.aiokit.watermark import Minded, Watermark
 from blixard.consensus.agent.agent import Agent
 from blixard.consensus.core.messages import ConfChange, ConfState, Message
 from blixard.consensus.fatal import OnFatal, exit_process
@@ -186,9 +186,9 @@ class RaftEngine:
         if not await self._applied.reach(index):
             raise self._not_serving()
 
-    def watch(self) -> AsyncIterator[int]:
+    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
         """See `Consensus.watch`."""
-        return self._applied.watch()
+        return self._applied.watch(minded)
 
     async def snapshot(self) -> None:
         """See `Consensus.snapshot`."""

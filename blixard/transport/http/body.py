@@ -29,6 +29,12 @@ async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
     """
     if (request.content_length or 0) > limits.max_request_bytes:
         raise _too_long(limits)
+    if request.content.is_eof() and request.content.exception() is None:
+        # Most bodies come with their headers, and need no timer.
+        whole = request.content.read_nowait()
+        if len(whole) > limits.max_request_bytes:
+            raise _too_long(limits)
+        return whole
     data = bytearray()
     loop = asyncio.get_running_loop()
     until = loop.time() + limits.read_seconds

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 from aiohttp import web
 
@@ -16,6 +16,7 @@ from blixard.transport.limits import Limits
 from blixard.transport.status import http_status
 
 SERVER = {"Server": "blixard"}
+_FITS_BYTES = 16 * 1024  # a quarter of what asyncio buffers before it has a writer wait
 
 
 class WrongVerbError(BlixardError):
@@ -63,10 +64,16 @@ async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) ->
         reply.force_close()
     if isinstance(body := reply.body, bytes) and len(body) >= FROM_BYTES:
         await compress(request, reply, body)
-    async with patience(request, limits):
+    async with nullcontext() if _fits(request, body) else patience(request, limits):
         await reply.prepare(request)
         await reply.write_eof()
     return reply
+
+
+def _fits(request: web.BaseRequest, body: object) -> bool:
+    """Whether it is sent without waiting for the client, as most are: that needs no timer."""
+    idle = request.transport is not None and not request.transport.get_write_buffer_size()
+    return idle and isinstance(body, bytes) and len(body) <= _FITS_BYTES
 
 
 class LineStream:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from random import Random
 from typing import Any
 
-from blixard.aiokit.watermark import Watermark
+from blixard.aiokit.watermark import Minded, Watermark
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
@@ -71,9 +71,9 @@ class Replica:
         """As far as it has come."""
         return self._log.states[self.applied.value]
 
-    def watch(self) -> AsyncIterator[int]:
+    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
         """As the engine's."""
-        return self.applied.watch()
+        return self.applied.watch(minded)
 
     async def propose(self, body: c.Body) -> Outcome:
         """:raises BlixardError: UNAVAILABLE: it may be decided on all the same, also much later."""

@@ -175,7 +175,7 @@ async def test_a_browser_types_by_a_ticket_until_its_token_is_revoked(site: Site
     await running(site.node)
     ticket = await site.ticket(await site.token(Role.OPERATOR))
     assert ticket[8:] not in redact_text(f"offered {ticket}")
-    sessions = site.node.pipeline.sessions.follow(site.node.node.consensus.watch())
+    sessions = site.node.pipeline.sessions.follow(site.node.node.consensus.watch)
     async with asyncio.TaskGroup() as tasks, site.browse("blixard", ticket) as ws:
         following = tasks.create_task(sessions)
         assert ws.protocol == "blixard"
