@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import gc
+import hashlib
 import os
 import signal
 import sys
-import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -66,7 +66,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--sample",
         metavar="N/TEXT",
-        help="one in N tests, chosen by their names and TEXT: the same ones for the same TEXT",
+        help="one in N files of tests, chosen by its path and TEXT: the same for the same TEXT",
+    )
+    parser.addoption(
+        "--short-cpu-probe",
+        action="store_true",
+        help="in tests/vm, libvirt asks each new QEMU for its CPU at once, and not flag by flag",
     )
     for option, text in (("--inside", "only the tests"), ("--outside", "none of the tests")):
         parser.addoption(
@@ -76,6 +81,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """What is not wanted is not even imported, unless it is named on the command line."""
+    if collection_path.match("test_*.py") and not _sampled(collection_path, config):
+        return True
     inside = _places(config, "--inside")
     on_the_way = any(place.is_relative_to(collection_path) for place in inside)
     return None if on_the_way or _placed(collection_path, config) else True
@@ -93,9 +100,11 @@ def _places(config: pytest.Config, option: str) -> list[Path]:
     return [config.rootpath / place for place in config.getoption(option)]
 
 
-def _sampled(sample: str, item: pytest.Item) -> bool:
-    share, _, text = sample.partition("/")
-    return zlib.crc32(f"{text} {item.nodeid}".encode()) % int(share) == 0
+def _sampled(path: Path, config: pytest.Config) -> bool:
+    """Whether --sample lets it in. Whole files: their tests share imports and daemons."""
+    share, _, text = (config.getoption("--sample") or "1").partition("/")
+    drawn = hashlib.sha256(f"{text} {os.path.relpath(path, config.rootpath)}".encode()).digest()
+    return int.from_bytes(drawn) % int(share) == 0
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -104,11 +113,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    sample = config.getoption("--sample")
     chosen, others = [], []
     for item in items:
-        wanted = _placed(item.path, config) and (not sample or _sampled(sample, item))
-        (chosen if wanted else others).append(item)
+        (chosen if _placed(item.path, config) else others).append(item)
     if others:
         config.hook.pytest_deselected(items=others)
         items[:] = chosen

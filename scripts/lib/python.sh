@@ -93,10 +93,11 @@ make_venv() {
 
 # install_project KIND PIP-COMMAND...: the project, Ansible, and for KIND dev what checks and tests.
 install_project() {
-    local kind=$1 group=()
+    local kind=$1 dev=()
     shift
-    if [ "$kind" = dev ]; then group=(--group dev); fi
-    "$@" 'ansible-core>=2.18' -e . "${group[@]}"
+    # To compile all of the tools takes twice as long as to install them, and most is never imported.
+    if [ "$kind" = dev ]; then dev=(--group dev --no-compile); fi
+    "$@" 'ansible-core>=2.18' -e . "${dev[@]}"
 }
 
 # The binding must match the interpreter. Debian's own does for the system's Python and is

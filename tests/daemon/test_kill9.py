@@ -20,7 +20,7 @@ from blixard.state import codec
 from blixard.state.machine import StateMachine
 from tests.conftest import Daemons
 from tests.daemon.writers import Held, Key, Writer, observe
-from tests.support.daemon import DaemonProcess
+from tests.support.daemon import AFTER_IMPORTS, DaemonProcess
 from tests.support.log import replayed
 from tests.support.tasks import begin
 
@@ -30,7 +30,7 @@ SNAPSHOT_ENTRIES = 150  # so that kills fall into snapshots and compactions too
 STREAM_SECONDS = 0.3
 IMAGE = ("base", "1")
 # Planted faults: each batch is written only when the next one comes; results are forgotten.
-WRITE_BEHIND = """
+WRITE_BEHIND = f"""{AFTER_IMPORTS}
 import os
 from blixard.consensus.storage import log
 held = []
@@ -43,7 +43,7 @@ def behind(fd, data):
     os.lseek(fd, len(data), os.SEEK_CUR)
 log.write_all = behind
 """
-FORGETFUL = """
+FORGETFUL = f"""{AFTER_IMPORTS}
 from blixard.state import apply
 apply.with_result = lambda state, command, outcome: state
 """

@@ -13,7 +13,7 @@ from blixard.client.retry import RetryPolicy
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
-from tests.support.daemon import DaemonProcess
+from tests.support.daemon import AFTER_IMPORTS, DaemonProcess
 
 W = WaitCondition
 # Dies at the first call of a function, before or after the work that it does.
@@ -52,7 +52,7 @@ STEPS = {
 
 def planted(mark: Path, step: tuple[str, str, str, bool]) -> str:
     module, owner, name, before = step
-    return PRELUDE.format(
+    return AFTER_IMPORTS + PRELUDE.format(
         module=module,
         owner=owner,
         name=name,

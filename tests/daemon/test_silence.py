@@ -16,11 +16,11 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
 from blixard.model.vm import Power, Vm, VmSpec, VmState, WaitCondition
 from tests.support.cluster import PATIENCE_SECONDS, Cluster
-from tests.support.daemon import scratch_directory
+from tests.support.daemon import AFTER_IMPORTS, scratch_directory
 
 pytestmark = pytest.mark.slow  # whole clusters
 NO_LIBVIRT = {"vm.backend": "libvirt", "vm.libvirt_uri": "qemu:///system?socket=/nonexistent/s"}
-SOON = """
+SOON = f"""{AFTER_IMPORTS}
 from blixard.reconcile import silence_loop
 
 silence_loop.LOOK_SECONDS, silence_loop.SILENT_SECONDS = 0.2, 1.0

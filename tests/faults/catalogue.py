@@ -34,7 +34,7 @@ def _named(modules: Iterable[ModuleType]) -> dict[str, Fault]:
 
 
 TRANSPORTS = _named((interrupted, trespass, paths, floods))
-IMAGES = _named((tickets, peers, copies))
+IMAGES = _named((tickets, copies, peers))
 """Those of images on their way between nodes."""
 FAULTS: dict[str, Fault] = (
     _named((calls, imports, fetches, disks, processes, guests, snapshots, volumes))

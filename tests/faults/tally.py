@@ -6,6 +6,8 @@ import json
 from collections import Counter
 from pathlib import Path
 
+from tests.support.daemon import AFTER_IMPORTS
+
 # While there is a file PATH.hold, the N-th step of taking in a snapshot waits for PATH.N.
 _COUNTED = """\
 import json, os, time
@@ -57,7 +59,7 @@ class Tally:
 
     def __init__(self, root: Path) -> None:
         self._path = root / "runs"
-        self.prelude = _COUNTED.format(path=str(self._path))
+        self.prelude = AFTER_IMPORTS + _COUNTED.format(path=str(self._path))
         """For the daemons that are to be watched."""
 
     def runs(self) -> Counter[str]:

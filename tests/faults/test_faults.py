@@ -9,7 +9,7 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from tests.faults import __main__ as command
-from tests.faults import dual, shared, volumes
+from tests.faults import dual, peers, shared, volumes
 from tests.faults import place as place_module
 from tests.faults.catalogue import FAULTS, TRANSPORTS, chosen, summary
 from tests.faults.place import Harm, Unable, place, require
@@ -42,6 +42,8 @@ def _fewer_instants(monkeypatch: pytest.MonkeyPatch, pytestconfig: pytest.Config
 def test_fault(name: str) -> None:
     if os.geteuid() != 0:
         pytest.skip("mounting and making devices needs root")
+    if FAULTS[name] in peers.FAULTS:
+        dual.close()  # the last that needs it has run, and three idle daemons cost time
     try:
         assert FAULTS[name]()
     except Unable as error:

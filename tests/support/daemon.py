@@ -38,10 +38,16 @@ START_SECONDS = 120.0
 STOP_SECONDS = 60.0
 ANY_PORT = "127.0.0.1:0"
 SCRATCH_PREFIX = "bxd-"
+AFTER_IMPORTS = "# after the imports\n"
+"""Begins a prelude that works as well where our modules are imported already, as one that replaces
+methods of classes. Such a daemon starts for a third of the cost."""
 
 _PROGRAM = "from blixard.daemon.main import main\nmain()\n"
 _OURS = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.vm.fake.backend")
-_LIBRARIES = ("aiohttp.web", "aioquic.asyncio", "cedarpy", "grpc.aio", "prometheus_client", "yaml")
+_LIBRARIES = (
+    *("aiohttp.web", "aioquic.asyncio", "cedarpy", "grpc.aio", "prometheus_client", "yaml"),
+    *("google.protobuf.descriptor_pb2", "h2.connection", "msgspec", "rpds", "structlog"),
+)
 _fork_servers: list[ForkServer] = []
 _starts = itertools.count()
 
@@ -60,7 +66,8 @@ def forking() -> Iterator[None]:
 def _fork_server(prelude: str) -> ForkServer:
     # A prelude may replace what our modules take from each other while they are imported. The
     # other two take turns, so that members of a cluster differ in their hash seeds.
-    return _fork_servers[2 if prelude else next(_starts) % 2]
+    early = prelude and not prelude.startswith(AFTER_IMPORTS)
+    return _fork_servers[2 if early else next(_starts) % 2]
 
 
 @contextmanager

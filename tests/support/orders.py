@@ -16,9 +16,9 @@ import msgspec
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
-from tests.support.daemon import DaemonProcess
+from tests.support.daemon import AFTER_IMPORTS, DaemonProcess
 
-PRELUDE = "from tests.support import orders; orders.plant()\n"
+PRELUDE = AFTER_IMPORTS + "from tests.support import orders; orders.plant()\n"
 """For the daemons that are to take them."""
 
 

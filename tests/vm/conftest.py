@@ -22,6 +22,31 @@ from tests.vm.hosts import (
     remove_guest_directory,
 )
 
+SHORT_CPU_PROBE = (
+    '<qemu:capabilities xmlns:qemu="http://libvirt.org/schemas/domain/qemu/1.0">'
+    '<qemu:del capability="cpu-unavailable-features"/></qemu:capabilities></domain>'
+)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _short_cpu_probe(pytestconfig: pytest.Config) -> Iterator[None]:
+    """At each start libvirt asks QEMU for some 400 flags of its CPU, one by one: two thirds of what
+    a boot sector's start costs. Without this capability it asks for all at once, as with an older
+    QEMU. scripts/test --contract and --long, and the tests with a daemon, go the long way.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        if pytestconfig.getoption("--short-cpu-probe"):
+            connect = pytest.importorskip("libvirt").virConnect
+            define = connect.defineXMLFlags
+
+            def shortened(self: object, xml: str, flags: int) -> object:
+                if "cpu-unavailable-features" not in xml:
+                    xml = xml.replace("</domain>", SHORT_CPU_PROBE)
+                return define(self, xml, flags)
+
+            patch.setattr(connect, "defineXMLFlags", shortened)
+        yield
+
 
 @pytest.fixture
 async def fake_host(tmp_path: Path) -> AsyncIterator[FakeHost]:

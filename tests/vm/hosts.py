@@ -13,6 +13,7 @@ import uuid
 import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
@@ -334,11 +335,15 @@ class LibvirtHost(Host):
 
     async def clean_up(self) -> None:
         await super().clean_up()
+        import libvirt
+
         from blixard.vm.libvirt.reservations import hosts_file
 
         hosts_file(self.networks.nat_name).unlink(missing_ok=True)
-        if self.networks.nat_name in self.virsh("net-list", "--all", "--name").split():
-            self.virsh("net-destroy", self.networks.nat_name)
+        with closing(libvirt.open(self.uri)) as connect:  # after each test: virsh costs more
+            for network in connect.listAllNetworks():
+                if network.name() == self.networks.nat_name:
+                    network.destroy()
 
     async def booted(self, domain: Domain, times: int = 1) -> None:
         async with asyncio.timeout(PATIENCE_SECONDS):
