@@ -46,6 +46,7 @@ BENCHMARKS: Mapping[str, str] = {
     "raft_failover": "bench.raft_failover",
     "raft_log": "bench.raft_log",
     "raft_scale": "bench.raft_scale",
+    "released": "bench.released",
     "rpc": "bench.rpc",
     "start": "bench.start",
     "stress": "bench.stress",

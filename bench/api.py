@@ -71,28 +71,21 @@ def _loads(
     daemon = DaemonProcess(root, name="bench")
     try:
         daemon.start()
-        disk = root / "disk.raw"
-        disk.write_bytes(bytes(2**20))
-        return asyncio.run(_measure(daemon, disk, rounds, calls, progress))
+        return asyncio.run(_measure(daemon, rounds, calls, progress))
     finally:
         daemon.close()
 
 
 async def _measure(
-    daemon: DaemonProcess, disk: Path, rounds: int, calls: int, progress: Progress
+    daemon: DaemonProcess, rounds: int, calls: int, progress: Progress
 ) -> tuple[Mapping[str, Load], Mapping[str, float]]:
     """The loads by ``WIRE_CALL_OUTSTANDING``, and the daemon's CPU for a call, in ms."""
     loads: dict[str, list[Load]] = defaultdict(list)
     cpu: dict[str, float] = defaultdict(float)
     async with AsyncExitStack() as stack:
-        http = await stack.enter_async_context(AsyncClient(daemon.endpoint))
-        over_grpc = await stack.enter_async_context(AsyncClient(daemon.grpc_endpoint))
-        await http.upload_image(disk, "disk", "1")
-        for number in range(VMS):
-            await http.apply_vm(_spec(number), state=DesiredState.STOPPED)
-        reply = msgspec.json.encode(await http.vm("vm-0"))
-        work = _ours("http", http) | _ours("grpc", over_grpc)
-        work |= await _bare(stack, disk.parent, reply)
+        work = await ready_for_calls(stack, daemon)
+        reply = msgspec.json.encode(await work["http_status"](0))
+        work |= await _bare(stack, daemon.root, reply)
         for name, call in work.items():
             await drive(call, calls=VMS, outstanding=1)  # connections are made by the first calls
             progress(f"warm: {name}")
@@ -107,6 +100,18 @@ async def _measure(
             progress(f"round {number}")
     ours = {key: value for key, value in cpu.items() if not key.startswith("bare")}
     return {key: middle(one) for key, one in loads.items()}, ours
+
+
+async def ready_for_calls(stack: AsyncExitStack, daemon: DaemonProcess) -> dict[str, Calls]:
+    """Give a new daemon its VMs; the calls to make of it, by ``WIRE_CALL``."""
+    http = await stack.enter_async_context(AsyncClient(daemon.endpoint))
+    over_grpc = await stack.enter_async_context(AsyncClient(daemon.grpc_endpoint))
+    disk = daemon.root / "disk.raw"
+    disk.write_bytes(bytes(2**20))
+    await http.upload_image(disk, "disk", "1")
+    for number in range(VMS):
+        await http.apply_vm(_spec(number), state=DesiredState.STOPPED)
+    return _ours("http", http) | _ours("grpc", over_grpc)
 
 
 def _spec(number: int, *, label: str = "a") -> VmSpec:

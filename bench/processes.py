@@ -52,6 +52,12 @@ def _cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def thread_seconds(pid: int) -> float:
+    """The processor time of a process's living threads, finer than the ticks of `usage`."""
+    files = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(file.read_text().split()[0]) for file in files) / 1e9
+
+
 def peak_rss_mib(pid: int) -> float:
     """The greatest resident set of one process since it began, or since `forget_peak`, in MiB."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
@@ -37,7 +35,7 @@ def create(state: ClusterState, wish: Wish) -> Plan:
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     hardware.check_clone(source, wish.given)
     inherits = "user_data" not in wish.given
-    filled = dataclasses.replace(
+    filled = replace(
         wish,
         spec=replace(_inherited(source, wish), disks=disks),
         given=frozenset(field.name for field in FIELDS),

@@ -6,8 +6,6 @@ can differ from the others.
 
 from __future__ import annotations
 
-import dataclasses
-
 from msgspec.structs import replace
 
 from blixard.model import command as c
@@ -99,11 +97,11 @@ def _renamed(state: ClusterState, wish: Wish) -> Plan:
         if new is None:
             message = f"there is neither a VM {wish.spec.name} nor a VM {wish.new_name}"
             raise BlixardError(Code.NOT_FOUND, message, field="spec.name")
-        done = dataclasses.replace(wish, spec=replace(wish.spec, name=wish.new_name), new_name="")
+        done = replace(wish, spec=replace(wish.spec, name=wish.new_name), new_name="")
         return plan(state, done)
     if new is not None:
         raise vms.taken(new, "new_name")
-    planned = plan(state, dataclasses.replace(wish, new_name=""))
+    planned = plan(state, replace(wish, new_name=""))
     body = planned.body or c.ChangeVm(uuid=old.uuid, expect_revision=old.revision, spec=old.spec)
     assert isinstance(body, c.ChangeVm)
     assert planned.after is not None
@@ -131,7 +129,7 @@ def _created(state: ClusterState, wish: Wish) -> Plan:
     if wish.on_node:
         planned = new_vm.create(state, wish, outline, wish.on_node)
         chosen = NodeVerdict(node=wish.on_node, verdict=Verdict.CHOSEN, reason="asked for by name")
-        return dataclasses.replace(planned, nodes=(chosen,))
+        return replace(planned, nodes=(chosen,))
     if not state.images[outline.image].holders:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -149,4 +147,4 @@ def _created(state: ClusterState, wish: Wish) -> Plan:
     if choice.found is None:
         raise nowhere(state, outline, choice.refusals, field="spec")
     nodes = verdicts(state, outline, choice) if wish.explain else ()
-    return dataclasses.replace(choice.found, nodes=nodes)
+    return replace(choice.found, nodes=nodes)

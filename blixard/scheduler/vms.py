@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from blixard.model import command as c
@@ -30,8 +31,7 @@ from blixard.state.snapshots import why_not_other_disks
 _EMPTY = VmSpec()
 
 
-@dataclass(frozen=True, kw_only=True)
-class Wish:
+class Wish(Struct, frozen=True, kw_only=True):
     """What a caller wants of one VM. `given` names the fields of `spec` that count.
 
     `action` RESUME or RESET, with `state` STARTED, is refused for a VM that is off. `clone_of`
@@ -105,8 +105,7 @@ class Declared(NamedTuple):
     home: str = ""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Plan:
+class Plan(Struct, frozen=True, kw_only=True):
     """The command (None: nothing to do), the VM before and after, and the steps in words.
 
     What is new in the command has no UUID yet, and its user-data is not sealed for it: who proposes

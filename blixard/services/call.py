@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
 from typing import Protocol
+
+from msgspec import Struct
 
 from blixard.model.base import Value
 from blixard.schema.methods import Method
 from blixard.security.principal import Principal
 
 
-@dataclass(frozen=True, kw_only=True)
-class Call:
+class Call(Struct, frozen=True, kw_only=True):
     """One call. `deadline` is on the event loop's clock; None means none.
 
     `caller` is the name that the caller gave itself, unchecked; the audit log keeps it.

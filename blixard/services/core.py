@@ -8,7 +8,8 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Protocol
 
-from msgspec import UNSET, UnsetType
+import msgspec
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from blixard.backups.stores import Stores
@@ -219,8 +220,7 @@ class ScopedCore(Core):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
-class Decision:
+class Decision(Struct, frozen=True, kw_only=True):
     """What a service wants committed; `body` None means that nothing has to change.
 
     `memo` is kept with the result, so that a repeated request is answered as the first was.
@@ -239,8 +239,7 @@ class Judging(Protocol):
     def forbidden(self, core: Core, call: Call, action: str, resource: Resource) -> bool: ...
 
 
-@dataclass(frozen=True, kw_only=True)
-class Request:
+class Request(Struct, frozen=True, kw_only=True):
     """One call on its way through a service; `core` has the state as the caller sees it.
 
     `digest` binds its id to it, and is not made for a call that changes nothing.
@@ -251,7 +250,7 @@ class Request:
     call: Call
     digest: Callable[[], str]
     judging: Judging
-    warnings: list[str] = field(default_factory=list)
+    warnings: list[str] = msgspec.field(default_factory=list)
 
     def judge(self) -> None:
         """Ask again whether the caller may, now that the state may have moved."""

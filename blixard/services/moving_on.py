@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from dataclasses import replace
 
-from msgspec import structs
+from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.base import Value
@@ -123,4 +122,4 @@ def _continued(request: Value, name: str, moved: r.ConsoleChunk) -> Value:
     if isinstance(request, r.ConsoleInput):
         return r.ConsoleInput(name=name, from_byte=moved.next_byte)
     assert isinstance(request, r.ReadVmConsoleRequest)
-    return structs.replace(request, name=name, tail_bytes=0, from_byte=moved.next_byte)
+    return replace(request, name=name, tail_bytes=0, from_byte=moved.next_byte)

@@ -9,12 +9,11 @@ import hashlib
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
-from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any
 
 import msgspec
-from msgspec import structs
+from msgspec.structs import replace
 
 from blixard.model import request_id as ids
 from blixard.model import validate
@@ -336,15 +335,15 @@ def digest(call: Call, secrets: SecretBox) -> str:
     request: Any = call.request
     if isinstance(request, JoinClusterRequest):
         # A repeated request is the same one some time later.
-        request = structs.replace(request, now_ms=0, shows="")
+        request = replace(request, now_ms=0, shows="")
     if isinstance(request, FetchVmImageRequest):
         hidden = {name: secrets.fingerprint(value) for name, value in request.headers.items()}
         password = secrets.fingerprint(request.password)
-        request = structs.replace(request, password=password, headers=hidden)
+        request = replace(request, password=password, headers=hidden)
     spec = getattr(request, "spec", None)
     if isinstance(spec, VmSpec) and spec.user_data:
-        spec = structs.replace(spec, user_data=secrets.fingerprint(spec.user_data))
-        request = structs.replace(request, spec=spec)
+        spec = replace(spec, user_data=secrets.fingerprint(spec.user_data))
+        request = replace(request, spec=spec)
     parts = (call.method.key.encode(), call.principal.describe().encode())
     content = older_form(_encoder.encode(request))
     return hashlib.sha256(b"\0".join((*parts, content))).hexdigest()

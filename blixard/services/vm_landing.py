@@ -6,7 +6,6 @@ it like any other. All records come with one command, so that none is there with
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -110,7 +109,7 @@ class Landing:
         spec = replace(cargo.sized(self._wish.spec), image=f"sha256:{stored.sha256}")
         image = _image(self._ctx.core, state, spec.name, stored)
         known = replace(state, images=state.images.insert(image.key, image))
-        wish = dataclasses.replace(self._wish, spec=spec)
+        wish = replace(self._wish, spec=spec)
         made = _planned(known, wish, here=bool(self._volumes) or not cargo.is_empty).body
         assert isinstance(made, c.CreateVm)
         spec = made.vm.spec
@@ -147,7 +146,7 @@ def _planned(state: ClusterState, wish: Wish, *, here: bool) -> Plan:
     except BlixardError as error:
         if here or error.code not in {Code.FAILED_PRECONDITION, Code.RESOURCE_EXHAUSTED}:
             raise
-        return plan(state, dataclasses.replace(wish, on_node=""))
+        return plan(state, replace(wish, on_node=""))
 
 
 def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> ImageRecord:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.processes import forget_peak, peak_rss_mib, tree, usage
+from bench.processes import forget_peak, peak_rss_mib, thread_seconds, tree, usage
 
 MIB = 2**20
 # A parent with a child; each says when it is up, and lives until its input ends.
@@ -66,3 +66,9 @@ def test_a_peak_is_kept_until_it_is_forgotten() -> None:
         forget_peak(process.pid)
         assert peak_rss_mib(process.pid) < peak - 48
         process.kill()
+
+
+def test_the_fine_time_is_that_of_one_process(parent: subprocess.Popen[bytes]) -> None:
+    each = [thread_seconds(pid) for pid in tree(parent.pid)]
+    assert min(each) > 0
+    assert sum(each) == pytest.approx(usage(parent.pid).cpu_seconds, abs=0.05)  # four ticks

@@ -147,7 +147,7 @@ async def test_what_no_request_id_guards_is_not_tried_at_the_next_leader(both: P
     leader = Dying(both.routers[1])
     both.nodes[1].wire.serve(leader)
     call = create(both)
-    call = replace(call, method=replace(call.method, effect=Effect.LOCAL))
+    call = changed(call, method=replace(call.method, effect=Effect.LOCAL))
     async with asyncio.timeout(PATIENCE):
         task = begin(both.routers[2].unary(call))
         await leader.done.wait()
@@ -164,7 +164,7 @@ async def test_a_call_is_never_sent_on(both: Pair) -> None:
     call = create(both)
     deadline = asyncio.get_running_loop().time() + 1.0
     with pytest.raises(BlixardError) as caught:
-        await both.routers[2].unary(replace(call, deadline=deadline))
+        await both.routers[2].unary(changed(call, deadline=deadline))
     # The first where n1 had just said that it does not lead, the second where it was being asked.
     assert caught.value.code in {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED}
     assert both.first.state.vm("web") is None

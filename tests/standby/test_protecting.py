@@ -314,6 +314,7 @@ async def test_a_frozen_holder_holds_up_no_other(
     guest.change(spec={"protect": Protect(copies=2, every_seconds=3600)})
     await guest.whole(2)
     monkeypatch.setattr(sending, "STALL_SECONDS", 0.3)
+    monkeypatch.setattr(standby_plan, "RETRY_SECONDS", (600.0,))  # a second try has another error
     frozen, other = (one.node for one in guest.vm.kept_standbys)
     before = guest.disks()
     guest.write(0, b"b" * (8 * MIB))

@@ -10,6 +10,13 @@ import pytest
 from tests.support.daemon import ROOT
 
 
+def has(commit: str) -> bool:
+    """Whether the history is there, and goes back so far."""
+    asked = ["git", "-C", ROOT, "cat-file", "-e", f"{commit}^{{commit}}"]
+    known = subprocess.run(asked, capture_output=True, check=False).returncode == 0
+    return known and (ROOT / ".git").exists()
+
+
 def program_of(commit: str, directory: Path, *folders: str) -> Path:
     """Put the package as it was at `commit` into a new directory, for `DaemonProcess.program`.
 
@@ -17,9 +24,7 @@ def program_of(commit: str, directory: Path, *folders: str) -> Path:
 
     Skips the test where the history does not go back so far, or is not there.
     """
-    asked = ["git", "-C", ROOT, "cat-file", "-e", f"{commit}^{{commit}}"]
-    known = subprocess.run(asked, capture_output=True, check=False).returncode == 0
-    if not (ROOT / ".git").exists() or not known:
+    if not has(commit):
         pytest.skip(f"commit {commit} is not in this checkout's history")
     directory.mkdir()
     archive = subprocess.run(

@@ -333,6 +333,10 @@ class RawNode:
         """Everything that there is to know, for people."""
         return status_of(self._raft)
 
+    def conf_state(self) -> ConfState:
+        """Who the members are."""
+        return self._raft.tracker.conf_state
+
     def basic_status(self) -> BasicStatus:
         """What changes often."""
         return basic_status_of(self._raft)

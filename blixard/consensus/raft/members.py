@@ -41,14 +41,14 @@ class Members:
 
     def standing(self) -> Standing:
         """See `Membership`."""
-        status = self._core.status()
+        status = self._core.basic_status()
         return Standing(
-            node=status.basic.id,
-            leader=status.basic.soft_state.leader,
-            term=status.basic.hard_state.term,
-            commit=status.basic.hard_state.commit,
-            applied=status.basic.applied,
-            configuration=status.conf_state,
+            node=status.id,
+            leader=status.soft_state.leader,
+            term=status.hard_state.term,
+            commit=status.hard_state.commit,
+            applied=status.applied,
+            configuration=self._core.conf_state(),
         )
 
     async def standings(self) -> AsyncIterator[Standing]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import grpc
 from google.protobuf.message import DecodeError
+from msgspec.structs import replace
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import hashlib
 import json
 import ssl
@@ -165,7 +164,7 @@ async def test_no_address_is_recorded_until_all_members_can_read_it(
     node = InProcessNode(tmp_path)
     await node.start()
     call = node._call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="a", size_mib=1))
-    await node.pipeline.unary(dataclasses.replace(call, address="192.0.2.1"))
+    await node.pipeline.unary(replace(call, address="192.0.2.1"))
     await node.stop()
     kept = b"".join(path.read_bytes() for path in (tmp_path / "audit").iterdir())
     assert b"volume/a" in kept and b"address" not in kept

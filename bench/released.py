@@ -1,0 +1,88 @@
+"""The daemon's processor time for a call, beside that of version 0.5.0.
+
+Both daemons run at once with the fake backend and a hundred VMs, and take short turns at the calls
+of `api`: so what else the machine does meets both alike. Needs the checkout's history.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import AsyncExitStack, ExitStack, closing
+from itertools import product
+from statistics import geometric_mean
+
+from bench.api import OUTSTANDING, VMS, ready_for_calls
+from bench.bare_servers import Calls
+from bench.load import drive
+from bench.processes import thread_seconds
+from bench.report import CannotMeasure, Progress, Report, Target
+from blixard.model.errors import BlixardError
+from tests.compatibility.version import COMMIT
+from tests.support.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
+from tests.support.history import has, program_of
+
+CALLS = 128
+REST_SECONDS = 0.01
+"""What a daemon does about a change after its reply belongs to the call."""
+
+
+def run(*, quick: bool, progress: Progress) -> Report:
+    """See the module."""
+    if not has(COMMIT):
+        raise CannotMeasure("version 0.5.0 is not in the history here: git fetch --unshallow")
+    rounds = 3 if quick else 20
+    with ExitStack() as stack:
+        old = program_of(COMMIT, stack.enter_context(scratch_directory()) / "old")
+        daemons = {}
+        try:
+            for side, program in (("old", old), ("new", ROOT)):
+                made = DaemonProcess(stack.enter_context(scratch_directory()), program=program)
+                daemons[side] = stack.enter_context(closing(made))
+                made.start()
+            spent = asyncio.run(_measure(daemons, rounds, progress))
+        except (BlixardError, DaemonFailed) as error:
+            raise CannotMeasure(str(error)) from error
+    ratios = {key: both["new"] / both["old"] for key, both in spent.items()}
+    return Report(
+        name="released",
+        runs=rounds,
+        results={
+            "vms": VMS,
+            "calls_a_turn": CALLS,
+            **{f"{key}_daemon_cpu_ms_a_call": both for key, both in spent.items()},
+            **{f"{key}_ratio": ratio for key, ratio in ratios.items()},
+        },
+        targets=(
+            Target(
+                what="processor time of a call to that of 0.5.0, geometric mean of all kinds",
+                value=geometric_mean(ratios.values()),
+                op="<=",
+                target=1.0,
+            ),
+        ),
+    )
+
+
+async def _measure(
+    daemons: Mapping[str, DaemonProcess], rounds: int, progress: Progress
+) -> dict[str, dict[str, float]]:
+    """By ``WIRE_CALL_OUTSTANDING`` and side: the daemon's processor time for a call, in ms."""
+    spent: dict[str, dict[str, float]] = defaultdict(lambda: dict.fromkeys(daemons, 0.0))
+    async with AsyncExitStack() as stack:
+        work: dict[str, dict[str, Calls]] = {}
+        for side, daemon in daemons.items():
+            work[side] = await ready_for_calls(stack, daemon)
+            for call in work[side].values():
+                await drive(call, calls=VMS, outstanding=1)
+        for number in range(rounds):
+            sides = sorted(daemons, reverse=bool(number % 2))  # neither is always the first
+            for outstanding, name, side in product(OUTSTANDING, work["new"], sides):
+                before = thread_seconds(daemons[side].pid)
+                await drive(work[side][name], calls=CALLS, outstanding=outstanding)
+                await asyncio.sleep(REST_SECONDS)
+                seconds = thread_seconds(daemons[side].pid) - before
+                spent[f"{name}_{outstanding}"][side] += seconds * 1000 / (rounds * CALLS)
+            progress(f"round {number}")
+    return spent
