@@ -75,9 +75,9 @@ class Watermark:
 
     async def _some(self, minded: Minded) -> AsyncIterator[int]:
         while True:
-            seen = minded()
-            yield self._value
-            while _same(seen, minded()):
+            value, seen = self._value, minded()
+            yield value
+            while self._value == value or _same(seen, minded()):
                 if self._closed:
                     return
                 woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -98,3 +98,11 @@ async def test_a_cancelled_watcher_is_asked_no_more() -> None:
     await asyncio.wait({waiting})
     mark.advance(1)
     assert 1 not in asked
+
+
+async def test_who_minds_what_is_always_new_still_waits_for_a_change() -> None:
+    mark = Watermark()
+    changes = mark.watch(lambda: (object(),))
+    await anext(changes)
+    mark.close()
+    assert await anext(changes, None) is None
