@@ -75,8 +75,9 @@ SYSTEM_URI = "qemu:///system"
 GUEST_CALLS = 8
 """How many calls may wait for a QEMU at once: one that hangs keeps its call until it is ended."""
 
-END_CALLS = 4
-"""How many guests are ended at once, however many calls wait for guests that hang."""
+END_CALLS = 6
+"""How many guests are ended at once, however many calls wait for guests that hang. Each takes a
+second or two, nearly all of it in waiting for QEMU's end."""
 
 MEMORY_CALLS = 4
 """How many guests' memories are written or read at once, which takes minutes."""
