@@ -53,6 +53,16 @@ _GENERAL = {Code.INTERNAL, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
 _log = logging.getLogger(__name__)
 
 
+def is_aborted(error: libvirt.libvirtError) -> bool:
+    """Whether a move ended because it was told to, before its guest had left.
+
+    An abort that meets the switch has no code of its own: QEMU refuses the command to go on.
+    """
+    code = error.get_error_code()
+    at_the_switch = code == libvirt.VIR_ERR_INTERNAL_ERROR and "migrate-continue" in str(error)
+    return code == libvirt.VIR_ERR_OPERATION_ABORTED or at_the_switch
+
+
 class Departure:
     """One attempt: `run` it once.
 
@@ -188,7 +198,7 @@ class Departure:
         try:
             moving.result()
         except libvirt.libvirtError as error:
-            if self._stopped and error.get_error_code() == libvirt.VIR_ERR_OPERATION_ABORTED:
+            if self._stopped and is_aborted(error):
                 if self._hopeless:
                     message = f"domain {self._uuid} does not get away while it runs"
                     raise BlixardError(

@@ -364,8 +364,8 @@ async def test_the_address_that_was_judged_is_the_one_connected_to(store: ImageS
     """A name that turns inward after the first look is looked up no second time."""
     turning = fetcher(store, allowed="127.0.0.2/32", resolve=at("127.0.0.2", "127.0.0.1"))
     async with (
-        web_server(file(CONTENT), host="127.0.0.2") as outer,
-        web_server(file(OTHER), port=outer.port) as inner,
+        web_server(file(OTHER)) as inner,
+        web_server(file(CONTENT), host="127.0.0.2", port=inner.port) as outer,
     ):
         assert (await take(turning, outer, host="rebind.example")).sha256 == SHA
         assert outer.asked[0].headers["host"] == f"rebind.example:{outer.port}"
@@ -378,8 +378,8 @@ async def test_the_address_that_was_judged_is_the_one_connected_to(store: ImageS
 async def test_a_resumed_transfer_is_judged_again(store: ImageStore) -> None:
     turning = fetcher(store, allowed="127.0.0.2/32", resolve=at("127.0.0.2", "127.0.0.1"))
     async with (
-        web_server(file(CONTENT, TAG, upto=CUT), host="127.0.0.2") as outer,
-        web_server(file(CONTENT, TAG), port=outer.port) as inner,
+        web_server(file(CONTENT, TAG)) as inner,
+        web_server(file(CONTENT, TAG, upto=CUT), host="127.0.0.2", port=inner.port) as outer,
     ):
         error = await refusal(take(turning, outer, host="rebind.example"))
     assert error.code is Code.PERMISSION_DENIED
@@ -391,8 +391,8 @@ async def test_of_several_addresses_the_good_ones_are_used(store: ImageStore) ->
         return ["127.0.0.1", "127.0.0.2"]
 
     async with (
-        web_server(file(CONTENT), host="127.0.0.2") as outer,
-        web_server(file(OTHER), port=outer.port) as inner,
+        web_server(file(OTHER)) as inner,
+        web_server(file(CONTENT), host="127.0.0.2", port=inner.port) as outer,
     ):
         picky = fetcher(store, allowed="127.0.0.2/32", resolve=resolve)
         assert (await take(picky, outer, host="both.example")).sha256 == SHA

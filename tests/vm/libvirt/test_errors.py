@@ -7,6 +7,7 @@ import pytest
 libvirt = pytest.importorskip("libvirt")
 
 from blixard.model.errors import Code  # noqa: E402
+from blixard.vm.libvirt.departure import is_aborted  # noqa: E402
 from blixard.vm.libvirt.errors import is_no_domain, is_no_snapshot, is_wrong_state, translate  # noqa: E402
 
 
@@ -91,3 +92,13 @@ def test_messages_are_one_short_line():
 def test_the_kinds_that_callers_ask_for(code, kind):
     kinds = (is_no_domain, is_no_snapshot, is_wrong_state)
     assert [one for one in kinds if one(failure(code))] == [kind]
+
+
+def test_an_abort_that_meets_the_switch_is_an_abort() -> None:
+    refused = (
+        "internal error: unable to execute QEMU command 'migrate-continue': "
+        "Migration not in expected state: cancelled"
+    )
+    assert is_aborted(failure(libvirt.VIR_ERR_INTERNAL_ERROR, refused))
+    assert is_aborted(failure(libvirt.VIR_ERR_OPERATION_ABORTED))
+    assert not is_aborted(failure(libvirt.VIR_ERR_INTERNAL_ERROR, "the monitor was closed"))
