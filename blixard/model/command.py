@@ -27,7 +27,7 @@ from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
 from blixard.model.vm_recovery import DeleteOldDisk, FinishRecovery, RecoverVm, ReportOldDisk
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 12
+FEATURE_LEVEL = 13
 """The newest command level this version knows. Rules of a level never change."""
 MEMBERS_LEVEL = 3
 """The command level from which the state knows who belongs to the cluster, and its own level."""
@@ -93,6 +93,9 @@ FORWARDS_LEVEL = 11
 WITNESSES_LEVEL = 12
 """The command level from which manifests may be by BLAKE3, and an image's record says which nodes
 have found its manifest to be true."""
+INTEGRITY_LEVEL = 13
+"""The command level from which the state records damaged disks, replicas and backups, and the
+leader enforces deadlines on operations."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
