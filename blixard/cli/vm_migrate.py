@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Annotated
 
 import typer
@@ -15,6 +16,7 @@ from blixard.cli.session import Session
 from blixard.cli.several import raise_for, side_by_side
 from blixard.cli.values import mib_per_second, seconds
 from blixard.cli.vm_power import Names
+from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import Operation
 
 
@@ -85,6 +87,8 @@ def add_to(app: typer.Typer) -> None:
                 session.note(f"{name}: {note}")
             return one
 
+        if len(names) > 1 and not dry_run:
+            await _check_names(session, names)
         if dry_run:
             await _each(session, names, begin, plan_lines)
         elif not wait:
@@ -96,6 +100,29 @@ def add_to(app: typer.Typer) -> None:
                     return await watch.end(await begin(name))
 
                 await _each(session, names, whole, lambda one: [outcome(one)])
+
+
+async def _check_names(session: Session, names: list[str]) -> None:
+    """Start no migration if an argument is not a VM: ``vm migrate web1 node2`` lacks ``--to``.
+
+    :raises SomeFailed: for the names that are not VMs.
+    """
+
+    async def look_up(name: str) -> None:
+        try:
+            await session.client.vm(name)
+        except BlixardError as error:
+            # A policy may allow migrating a VM and forbid reading it.
+            if error.code is not Code.PERMISSION_DENIED:
+                raise
+
+    _, failed = await side_by_side({name: session.about(name) for name in names}, look_up)
+    if failed:
+        with suppress(BlixardError):  # the failed lookups are what to report
+            for node in (await session.client.nodes()).nodes:
+                if node.name in failed:
+                    failed[node.name].hint = f"{node.name} is a node: write --to {node.name}"
+    raise_for(failed, names)
 
 
 async def _each(

@@ -52,14 +52,22 @@ async def test_a_dry_run_says_how_much_and_how_long(run: Run, cluster: MemoryClu
 
 
 async def test_several_go_side_by_side(run: Run, cluster: MemoryCluster) -> None:
-    ran = await run("vm", "migrate", "web2", "wbe1", "web1", "--no-wait")
-    assert (ran.code, len(ran.out.splitlines())) == (1, 2)
+    ran = await run("vm", "migrate", "web2", "web1", "--no-wait")
+    assert (ran.code, len(ran.out.splitlines())) == (0, 2)
     assert ran.out.startswith("web2 is on its way from demo1 to demo2: blixard operation follow 00")
-    assert ran.err == (
-        "blixard: error: vm_name: there is no VM wbe1\nhint: did you mean web1? (blixard vm list)\n"
-    )
     several = json.loads((await run("vm", "migrate", "web3", "web1", "-o", "json")).out)
     assert [one["state"] for one in several] == ["completed", "completed"]
+
+
+async def test_no_migration_starts_if_an_argument_is_no_vm(
+    run: Run, cluster: MemoryCluster
+) -> None:
+    ran = await run("vm", "migrate", "web2", "wbe1", "web1", "--no-wait")
+    assert (ran.code, ran.out) == (1, "")
+    assert ran.err.endswith("there is no VM wbe1\nhint: did you mean web1? (blixard vm list)\n")
+    ran = await run("vm", "migrate", "web1", "demo1")
+    assert ran.code == 1 and "demo1 is a node: write --to demo1" in ran.err
+    assert not cluster.operations.found
 
 
 async def test_a_move_that_fails_says_where_the_vm_is(run: Run, cluster: MemoryCluster) -> None:
