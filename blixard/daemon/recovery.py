@@ -6,7 +6,9 @@ which this node is the only voter; the others are strangers to it and join again
 
 from __future__ import annotations
 
+import io
 import os
+import resource
 import secrets
 from dataclasses import dataclass
 from pathlib import Path
@@ -124,6 +126,9 @@ def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
         raise invalid("--restore", f"cannot read {file}: {error.strerror}") from error
     except ValueError as error:
         raise invalid("--restore", f"{file} cannot be restored: {error}") from error
+    except MemoryError:
+        why = "this process ran out of memory: raise its limit, or restore on a host with more"
+        raise invalid("--restore", f"{file} cannot be restored: {why}") from None
     data, name = Path(settings.node.data_dir), settings.node.name
     found = read_identity(data / "raft")
     after, identity = SnapshotMeta(), None if found is None else found[0]
@@ -141,8 +146,10 @@ def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
 
 
 def backup_bytes_max() -> int:
-    """Half of this host's memory: a longer backup does not fit beside the state made of it."""
-    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
+    """Half of the usable memory: a longer backup does not fit beside the state made of it."""
+    limits = [resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA)]
+    host = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return min([host, *(limit for limit in limits if limit != resource.RLIM_INFINITY)]) // 2
 
 
 def _read_backup(file: Path) -> bytes:
@@ -152,18 +159,17 @@ def _read_backup(file: Path) -> bytes:
     """
     limit = backup_bytes_max()
     with file.open("rb") as opened:
-        pieces = [opened.read(len(HEAD))]
-        if pieces[0] != HEAD:
-            return pieces[0]
-        told, length = os.fstat(opened.fileno()).st_size, len(HEAD)
-        while max(told, length) <= limit:
-            if not (piece := opened.read(MIB)):
-                return b"".join(pieces)
-            pieces.append(piece)
-            length += len(piece)
+        if (head := opened.read(len(HEAD))) != HEAD:
+            return head
+        content = io.BytesIO()  # gives its bytes away without the copy that a join would make
+        content.write(head)
+        told = os.fstat(opened.fileno()).st_size
+        while max(told, content.tell()) <= limit:
+            if not content.write(opened.read(MIB)):
+                return content.getvalue()
     raise ValueError(
-        f"it is longer than {format_bytes(limit)}, half of this host's memory: "
-        "restore it on a host with more"
+        f"it is longer than {format_bytes(limit)}, half of this host's memory or of this "
+        "process's limit (ulimit -v, -d): restore it with more memory"
     )
 
 

@@ -26,10 +26,10 @@ def data_of(content: bytes) -> bytes:
     if not content.startswith(HEAD):
         raise ValueError("it is no backup of a cluster's state")
     at = len(HEAD) + _DIGEST_BYTES
-    digest, data = content[len(HEAD) : at], content[at + 1 :]
+    digest, data = content[len(HEAD) : at], memoryview(content)[at + 1 :]
     if hashlib.sha256(data).hexdigest().encode() != digest:
         raise ValueError("it is damaged or not whole: its SHA-256 is another")
-    return data
+    return bytes(data)  # copied only now, so that a damaged file is in memory once
 
 
 def unpack(content: bytes) -> ClusterState:

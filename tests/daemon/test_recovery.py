@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import re
 import subprocess
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -177,6 +179,28 @@ def test_a_file_that_is_too_long_or_no_backup_is_refused_unread(
     os.truncate(file, 1 << 40)
     assert begin_anew(settings(tmp_path), file, yes=True) == 1
     assert "no backup of a cluster's state" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("size", "says"),
+    [(3 << 30, "half of this host's memory or"), (500 << 20, "damaged|ran out of memory")],
+)
+@pytest.mark.slow
+def test_a_limit_of_the_process_is_respected(tmp_path: Path, size: int, says: str) -> None:
+    file = tmp_path / "state.backup"
+    file.write_bytes(HEAD)
+    os.truncate(file, size)
+    program = (
+        "import resource, sys; from pathlib import Path\n"
+        "from blixard.config.settings import Settings\n"
+        "from blixard.daemon.recovery import from_backup\n"
+        "resource.setrlimit(resource.RLIMIT_AS, (1 << 30, 1 << 30))\n"
+        "from_backup(Settings(), Path(sys.argv[1]), 0)"
+    )
+    ended = subprocess.run(
+        (sys.executable, "-c", program, file), capture_output=True, text=True, check=False
+    )
+    assert re.search(f"BlixardError: .*({says})", ended.stderr.splitlines()[-1])
 
 
 def test_so_is_a_pipe_that_goes_on(
