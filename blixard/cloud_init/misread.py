@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 import yaml
 
-from blixard.cloud_init.outline import entries, line
+from blixard.cloud_init.outline import distinct, entries, line
 from blixard.model.saved_text import DASHES, INVISIBLE, QUOTES, SPACES, lookalike
 
 SHOWN_MAX = 5
@@ -33,7 +33,7 @@ def lookalikes(top: yaml.Node | None) -> Iterator[str]:
 
 def capitals(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator[str]:
     """Keys that cloud-init knows in lower case alone."""
-    for key in keys:
+    for key in distinct(keys):
         if key.value not in known and key.value.lower() in known:
             yield f"line {line(key)}: cloud-init knows {key.value.lower()} in lower case alone"
 

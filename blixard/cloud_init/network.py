@@ -13,7 +13,7 @@ from ipaddress import ip_interface
 import yaml
 
 from blixard.cloud_init import misread
-from blixard.cloud_init.outline import NoYaml, entries, items, line, root, value
+from blixard.cloud_init.outline import NoYaml, distinct, entries, items, line, root, value
 from blixard.model import spelling
 from blixard.model.saved_text import unmarked, with_line_feeds
 
@@ -66,8 +66,8 @@ def _ignored(text: str, top: yaml.Node) -> tuple[str, ...]:
 def _misspelled(top: yaml.Node) -> Iterator[str]:
     pairs = [pair for node in misread.nodes(top) for pair in entries(node)]
     yield from misread.capitals((key for key, _ in pairs), _KEYS)
-    for key, mac in pairs:
-        if key.value not in _MAC_KEYS or not isinstance(mac, yaml.ScalarNode):
+    for mac in distinct(mac for key, mac in pairs if key.value in _MAC_KEYS):
+        if not isinstance(mac, yaml.ScalarNode):
             continue
         # Pairs of digits below 60 are a number to YAML.
         if mac.tag.endswith(":int") or spelling.mac(mac.value) != mac.value:
@@ -98,21 +98,24 @@ def static_addresses(text: str) -> frozenset[str]:
         return frozenset()
     config = value(top, "network") or top
     given = _given_1(config) if _is(value(config, "version"), "1") else _given_2(config)
-    return frozenset(address for each in given if (address := _address(each)))
+    return frozenset(address for each in distinct(given) if (address := _address(each)))
 
 
 def _given_1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
-    for device in items(value(config, "config")):
-        for subnet in items(value(device, "subnets")):
-            yield value(subnet, "address")
+    lists = distinct(
+        value(device, "subnets") for device in distinct(items(value(config, "config")))
+    )
+    for subnet in distinct(subnet for subnets in lists for subnet in items(subnets)):
+        yield value(subnet, "address")
 
 
 def _given_2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
-    for _, devices in entries(config):
-        for _, device in entries(devices):
-            for address in items(value(device, "addresses")):
-                # With options it is the key of a mapping.
-                yield next((key for key, _ in entries(address)), address)
+    sections = distinct(section for _, section in entries(config))
+    devices = distinct(device for section in sections for _, device in entries(section))
+    for addresses in distinct(value(device, "addresses") for device in devices):
+        for address in items(addresses):
+            # With options it is the key of a mapping.
+            yield next((key for key, _ in entries(address)), address)
 
 
 def _address(node: yaml.Node | None) -> str:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from typing import TypeVar
 
 import yaml
 
 from blixard.model.saved_text import DASHES, INVISIBLE, SPACES, lookalike
+
+N = TypeVar("N", bound=yaml.Node | None)
 
 _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # the one in C is thirty times faster
 _DEEP = "too many levels"
@@ -67,6 +70,11 @@ def value(node: yaml.Node | None, name: str) -> yaml.Node | None:
 def items(node: yaml.Node | None) -> list[yaml.Node]:
     """The items of a sequence; none of another node."""
     return list(node.value) if isinstance(node, yaml.SequenceNode) else []
+
+
+def distinct(nodes: Iterable[N]) -> Iterator[N]:
+    """Each node once. Aliases repeat a node, which would multiply the work of nested loops."""
+    return iter({id(node): node for node in nodes}.values())
 
 
 def line(node: yaml.Node) -> int:

@@ -33,8 +33,11 @@ _OPTION = re.compile(
     r"|principals=|pty|restrict|tunnel=|user-rc|verify-required)",
     re.IGNORECASE,
 )
+# Stopping at the next marker keeps the search linear in a text with many beginnings and no end.
 _BLOCK = re.compile(
-    r"---- BEGIN SSH2 PUBLIC KEY ----\n(.*?)---- END SSH2 PUBLIC KEY ----", re.DOTALL
+    r"---- BEGIN SSH2 PUBLIC KEY ----\n((?:(?!---- (?:BEGIN|END) SSH2).)*)"
+    r"---- END SSH2 PUBLIC KEY ----",
+    re.DOTALL,
 )
 _PRIVATE = re.compile(r"PRIVATE KEY ?----|PuTTY-User-Key-File")
 
@@ -58,7 +61,8 @@ def read(text: str) -> list[str]:
             "this is a private key, which stays with you: give the public one, the file with .pub"
         )
     keys = []
-    for number, line in enumerate(_BLOCK.sub(_as_line, with_line_feeds(text)).split("\n"), 1):
+    trimmed = "\n".join(line.rstrip() for line in with_line_feeds(text).split("\n"))
+    for number, line in enumerate(_BLOCK.sub(_as_line, trimmed).split("\n"), 1):
         written = line.strip().lstrip("\ufeff")  # files that were joined have a mark each
         if written and not written.startswith("#"):
             keys.append(_key(written, number))
@@ -100,8 +104,8 @@ def _fields(key: str) -> list[bytes]:
 
 def _as_line(block: re.Match[str]) -> str:
     """A key of RFC 4716 in OpenSSH's form, on as many lines, so that the others keep theirs."""
-    lines = block[1].replace("\\\n", "").split("\n")
-    key = "".join(line.strip() for line in lines if ":" not in line)
+    lines = [line.strip() for line in block[1].replace("\\\n", "").split("\n")]
+    key = "".join(line for line in lines if ":" not in line)
     comments = [
         line[8:].strip().strip('"') for line in lines if line.lower().startswith("comment:")
     ]

@@ -16,7 +16,7 @@ import yaml
 
 from blixard.cloud_init import misread
 from blixard.cloud_init.first_boot import ARCHIVE, HEADER, PART_NAME, is_mime, kind_of
-from blixard.cloud_init.outline import NoYaml, entries, items, line, root, value
+from blixard.cloud_init.outline import NoYaml, distinct, entries, items, line, root, value
 from blixard.model.saved_text import with_line_feeds
 
 # `# cloud-config`, `#cloud_config`, one with another dash, or the right one further down.
@@ -41,6 +41,12 @@ _OF_ITEMS = {
     "write_files": ("append", "content", "defer", "encoding", "owner", "path", "permissions"),
 }
 _PARTS_MAX = 32
+_MIME_HEADER = re.compile(
+    r"^content-(?:type|disposition)[ \t]*:.*(?:\n[ \t].*)*", re.IGNORECASE | re.MULTILINE
+)
+_MIME_HEADER_MAX = 1024
+_MIME_CONTAINERS_MAX = 8
+_MIME_BOUNDARIES_MAX = 256
 
 
 def problems(text: str) -> tuple[str, ...]:
@@ -63,6 +69,8 @@ def _of_one(text: str) -> tuple[str, ...]:
 
 def _of_parts(text: str) -> Iterator[str]:
     """The problems of those parts that cloud-init tells by their first line."""
+    if _is_costly_mime(with_line_feeds(text)):
+        return
     try:
         parts = [one for one in message_from_string(text).walk() if not one.is_multipart()]
     except RecursionError:
@@ -76,6 +84,17 @@ def _of_parts(text: str) -> Iterator[str]:
             yield from (one if joined else f"part {number}, {one}" for one in _of_one(own))
     if joined and kind_of(texts[1]) == HEADER:
         yield from _overruled(texts[1], texts[2])
+
+
+def _is_costly_mime(text: str) -> bool:
+    """The email package takes quadratic time for long headers, deep nesting and many parts."""
+    headers = [header.lower() for header in _MIME_HEADER.findall(text)]
+    containers = sum("multipart" in header or "message" in header for header in headers)
+    return (
+        containers > _MIME_CONTAINERS_MAX
+        or max(map(len, headers), default=0) > _MIME_HEADER_MAX
+        or text.count("\n--") > _MIME_BOUNDARIES_MAX
+    )
 
 
 def _overruled(own: str, options: str) -> Iterator[str]:
@@ -125,5 +144,5 @@ def _judged(text: str, kind: str) -> tuple[str, ...]:
 def _capitals(top: yaml.Node | None) -> Iterator[str]:
     yield from misread.capitals((key for key, _ in entries(top)), _AT_TOP)
     for name, known in _OF_ITEMS.items():
-        keys = (key for item in items(value(top, name)) for key, _ in entries(item))
+        keys = (key for item in distinct(items(value(top, name))) for key, _ in entries(item))
         yield from misread.capitals(keys, known)

@@ -88,6 +88,7 @@ def test_keys_as_openssh_and_putty_save_them(tmp_path: Path, kind: tuple[str, ..
     assert public_keys.read(limited) == [limited]
     block = output("ssh-keygen", "-e", "-f", private).replace("\n", "\r\n")
     (converted,) = public_keys.read(block)
+    assert public_keys.read(block.replace("\n", " \t\n")) == [converted]
     assert converted.split()[:2] == line.split()[:2]
     with pytest.raises(public_keys.PublicKeyError, match=f"line {block.count(chr(10)) + 1} is no"):
         public_keys.read(block + "the end")
