@@ -76,6 +76,14 @@ async def import_(
             "Repeatable.",
         ),
     ] = None,
+    root_disk: Annotated[
+        str,
+        typer.Option(
+            "--root-disk",
+            metavar="DISK",
+            help="Make this disk the root disk. Give its label (scsi1, vdb, vmdisk2) or file name.",
+        ),
+    ] = "",
     dry_run: DryRun = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
@@ -84,7 +92,7 @@ async def import_(
 ) -> None:
     """Create a VM from an archive of vm export, or from a machine of Proxmox, VMware or libvirt.
 
-    Its first disk becomes an image, the others volumes. What is given replaces what the file says,
+    Its boot disk becomes an image, the others volumes. What is given replaces what the file says,
     and what differs from the machine is listed. Example: blixard vm import shop.ova --network lan
     """
     # The archive may have the name; any good one stands for it in the judgement of the rest.
@@ -109,6 +117,7 @@ async def import_(
             directories=disks or (),
             files=dict(map(_part, part or ())),
             dry_run=dry_run,
+            root_disk=root_disk,
         )
     if dry_run:
         show_foreseen(session, vm)

@@ -4,43 +4,31 @@ from __future__ import annotations
 
 import asyncio
 import os
-import stat
-import tarfile
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import NamedTuple
 
 from blixard.aiokit.blocking import in_thread
 from blixard.client.caller import Body
+from blixard.client.source_files import Slice, whole_file
 from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
-from blixard.machines import reading
-from blixard.machines.machine import Machine, Part, words
+from blixard.machines import reading, tar_headers, upload
+from blixard.machines.machine import Machine, Part, base_name, words
+from blixard.machines.manifest import Digests, Manifest
 from blixard.model import vm_archive
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import invalid
 
-_MEMBERS_MAX = 256
+_DISK_SUFFIXES = frozenset({".vmdk", ".vdi", ".vhd", ".vhdx", ".qcow2", ".raw", ".img"})
 
 
-class Slice(NamedTuple):
-    """Bytes of a file or a block device."""
+class _Source(NamedTuple):
+    """A machine's local files. `listed` are the files that the manifest may name, by name."""
 
-    path: Path
-    offset: int
-    size: int
-
-    def read(self, at: int, count: int) -> bytes:
-        """Blocks. :raises BlixardError: where they are not there."""
-        count = min(count, self.size - at)
-        try:
-            with self.path.open("rb") as file:
-                file.seek(self.offset + at)
-                data = file.read(count)
-        except OSError as error:
-            raise _unreadable(self.path, error) from error
-        if len(data) < count:
-            message = f"{self.path} is cut short, or shrank while it was read"
-            raise BlixardError(Code.FAILED_PRECONDITION, message, field="path")
-        return data
+    machine: Machine
+    description: Slice
+    manifest: bytes | None
+    parts: Mapping[Part, Slice]
+    listed: Mapping[str, Slice]
 
 
 class Packing:
@@ -62,6 +50,7 @@ class Packing:
                 done += len(data)
                 if self._progress is not None:
                     self._progress(done, total)
+            await asyncio.to_thread(piece.check_unchanged)
 
 
 async def body_of(
@@ -71,50 +60,58 @@ async def body_of(
     files: Mapping[str, Path],
     dry_run: bool,
     progress: Progress | None,
+    root_disk: str = "",
 ) -> Body:
-    """The body for a file of any kind; for a dry run without the disks, which are looked for.
+    """The body for a file of any kind. A dry run verifies the disks here and sends only samples.
+
+    A compressed archive is sent as it is, and the daemon unpacks it.
 
     :param directories: where a description's files may lie, other than beside it. Only their names
         count: a stranger's description does not choose what is read here.
     :param files: the file of a part, by its label.
-    :raises BlixardError: INVALID_ARGUMENT.
+    :raises BlixardError: INVALID_ARGUMENT; FAILED_PRECONDITION where a disk is in use.
     """
 
     def pack() -> Body:
         plain = FileBody(path, progress)
         whole = Slice(path, 0, plain.size_bytes)
-        members = _members(path)
-        if members is None and _is_text(whole):
-            machine = reading.read(whole.read(0, reading.DESCRIPTION_MAX + 1))
-            found = _beside(path, machine, directories, files)
-            manifest = path.with_suffix(".mf")
-            sums = _whole(manifest) if manifest.is_file() else None
-            return Packing(tuple(_packed(machine, whole, sums, found, dry_run)), progress)
-        described = _first(members or {}, ".ovf")
-        if members is not None and described is not None:
-            machine = reading.read(described.read(0, reading.DESCRIPTION_MAX + 1))
-            found, sums = _inside(path, machine, members), _first(members, ".mf")
-            return Packing(tuple(_packed(machine, described, sums, found, dry_run)), progress)
-        disks = [one.offset for name, one in (members or {}).items() if name in vm_archive.DISKS]
-        return Packing([Slice(path, 0, disks[0])], None) if dry_run and disks else plain
+        if tar_headers.first_name(whole.read(0, vm_archive.BLOCK_BYTES)) is not None:
+            members = _members(whole)
+            described = _named(members, ".ovf")
+            if not described:
+                return (_head_of_export(members) if dry_run else None) or plain
+            source = _in_archive(path, described[0], members, root_disk)
+        elif path.suffix.lower() in _DISK_SUFFIXES:
+            raise invalid("path", f"{path} is a disk, not a VM: {reading.BARE_DISK_REMEDY}")
+        elif path.suffix.lower() in reading.SUFFIXES or _is_text(whole):
+            machine = reading.read(_small(whole), root_disk)
+            source = _in_directory(whole, machine, _beside(path, machine, directories, files))
+        else:
+            return plain
+        _verify(source, parts=dry_run)
+        return Packing(tuple(_packed(source, dry_run)), progress)
 
     return await in_thread(pack)
 
 
-def _members(path: Path) -> dict[str, Slice] | None:
-    """The plain files in a tar archive, by their last names; None for a file that is none."""
-    found: dict[str, Slice] = {}
-    try:
-        with tarfile.open(path, "r:") as archive:
-            for _, one in zip(range(_MEMBERS_MAX), archive, strict=False):
-                name = PurePosixPath(one.name).name
-                if one.isreg() and not one.issparse() and not name.startswith("._"):  # of macOS
-                    found[name] = Slice(path, one.offset_data, one.size)
-    except tarfile.TarError:
-        return found or None  # what is cut short is said where it is read
-    except OSError as error:
-        raise _unreadable(path, error) from error
-    return found
+def _members(archive: Slice) -> dict[str, Slice]:
+    """The files in a tar archive, by their paths."""
+    return {
+        member.name: Slice(archive.path, member.offset, member.size)
+        for member in tar_headers.members(archive.read, archive.size)
+    }
+
+
+def _head_of_export(members: Mapping[str, Slice]) -> Body | None:
+    """An archive of `export_vm` up to its disk, which is verified here; None for other archives."""
+    name = next((name for name in members if name in vm_archive.DISKS), None)
+    if name is None or vm_archive.SUMS not in members:
+        return None
+    disk, sums = members[name], members[vm_archive.SUMS].read(0, vm_archive.SUMS_MAX)
+    expected = vm_archive.read_sums(sums).get(name)
+    if expected and _digests(disk, {"sha256"}).get("sha256") != expected:
+        raise vm_archive.refused(f"is damaged: {name} has another SHA-256 than SHA256SUMS says")
+    return Packing([Slice(disk.path, 0, disk.offset)], None)
 
 
 def _is_text(file: Slice) -> bool:
@@ -123,16 +120,67 @@ def _is_text(file: Slice) -> bool:
     return wide or (bool(head) and not any(byte < 9 for byte in head))
 
 
-def _first(members: Mapping[str, Slice], suffix: str) -> Slice | None:
-    return next((one for name, one in members.items() if name.lower().endswith(suffix)), None)
+def _small(file: Slice) -> bytes:
+    """A description or a manifest. One byte over the limit makes the reader refuse the file."""
+    return file.read(0, reading.DESCRIPTION_MAX + 1)
 
 
-def _inside(path: Path, machine: Machine, members: Mapping[str, Slice]) -> dict[Part, Slice]:
+def _named(members: Mapping[str, Slice], suffix: str) -> list[Slice]:
+    return [member for name, member in members.items() if name.lower().endswith(suffix)]
+
+
+def _in_archive(
+    path: Path, description: Slice, members: Mapping[str, Slice], root_disk: str
+) -> _Source:
+    machine = reading.read(_small(description), root_disk)
+    by_name = {base_name(name): member for name, member in members.items()}
+    parts = {}
     for part in machine.parts:
-        if part.file_name not in members:
+        name = next((name for name in part.file_names if name in by_name), None)
+        if name is None:
             why = f"{path} lacks {words(part.file_name)}, the file of disk {part.label}"
             raise invalid("path", f"{why}: is it cut short?")
-    return {part: members[part.file_name] for part in machine.parts}
+        if sum(base_name(other) == name for other in members) > 1:
+            raise invalid("path", f"{path} has several files named {words(name)}: keep one")
+        parts[part] = by_name[name]
+    manifest = next(map(_small, _named(members, ".mf")), None)
+    return _Source(machine, description, manifest, parts, by_name)
+
+
+def _in_directory(description: Slice, machine: Machine, parts: Mapping[Part, Slice]) -> _Source:
+    candidates = (description.path.with_suffix(suffix) for suffix in (".mf", ".MF"))
+    manifest = next((_small(whole_file(file)) for file in candidates if file.is_file()), None)
+    paths = (description.path.parent / name for name in _parsed(manifest).names)
+    listed = {path.name: whole_file(path) for path in filter(os.path.isfile, paths)}
+    return _Source(machine, description, manifest, parts, listed)
+
+
+def _parsed(data: bytes | None) -> Manifest:
+    manifest = Manifest()
+    if data is not None:
+        manifest.add(data)
+    return manifest
+
+
+def _verify(source: _Source, *, parts: bool) -> None:
+    """Verify the checksums of the files that the daemon does not receive."""
+    manifest = _parsed(source.manifest)
+    of_parts = {name for part in source.parts for name in part.file_names}
+    files: list[tuple[tuple[str, ...], Slice]] = [
+        ((name,), file) for name, file in source.listed.items() if name not in of_parts
+    ]
+    if parts:
+        files += [(part.file_names, file) for part, file in source.parts.items()]
+    for names, file in files:
+        if algorithms := manifest.algorithms(names):
+            manifest.verify(names, _digests(file, algorithms), names[0])
+
+
+def _digests(file: Slice, algorithms: set[str]) -> Digests:
+    digests = Digests(algorithms)
+    for offset in range(0, file.size, CHUNK_BYTES):
+        digests.update(file.read(offset, CHUNK_BYTES))
+    return digests
 
 
 def _beside(
@@ -162,15 +210,18 @@ def _beside(
                 f"{other.label} and {part.label} would both be {file}: name the file of each "
                 f"(--file {part.label}=PATH)",
             )
-        found[part] = _whole(file)
+        found[part] = whole_file(file)
+        found[part].check_unchanged()
     return found
 
 
 def _look_for(part: Part, places: Sequence[Path], number: str) -> Path | None:
     """:param number: of a VM of Proxmox, whose storage keeps its files in images/NUMBER."""
     below = ("", number, f"images/{number}") if number.isdecimal() else ("",)
-    candidates = (place / sub / part.file_name for place in places for sub in below)
-    there = {os.path.realpath(one): one for one in candidates if os.path.exists(one)}  # noqa: PTH110
+    there: dict[str, Path] = {}
+    for name in part.file_names:
+        files = filter(os.path.exists, (place / sub / name for place in places for sub in below))
+        there = there or {os.path.realpath(file): file for file in files}
     if len(there) > 1:
         raise invalid(
             "path",
@@ -180,37 +231,31 @@ def _look_for(part: Part, places: Sequence[Path], number: str) -> Path | None:
     return next(iter(there.values()), None)
 
 
-def _whole(path: Path) -> Slice:
-    try:
-        mode = path.stat().st_mode
-        if not (stat.S_ISREG(mode) or stat.S_ISBLK(mode)):
-            raise invalid("path", f"{path} is neither a regular file nor a block device")
-        with path.open("rb") as file:
-            return Slice(path, 0, file.seek(0, os.SEEK_END))
-    except OSError as error:
-        raise _unreadable(path, error) from error
-
-
-def _packed(
-    machine: Machine,
-    description: Slice,
-    sums: Slice | None,
-    found: Mapping[Part, Slice],
-    dry_run: bool,
-) -> Iterator[bytes | Slice]:
-    """The archive that blixard.services.machine_import reads."""
-    members = [("machine.conf", description), ("machine.mf", sums)]
-    for place, part in enumerate(machine.parts):
-        if not (dry_run and part in machine.disks):
-            members.append((str(place), found.get(part)))
-    for name, content in members:
-        if content is not None:
-            yield vm_archive.header(name, content.size, 0)
+def _packed(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
+    """The archive that blixard.machines.upload describes."""
+    members: dict[str, bytes | Slice | None] = {
+        upload.DESCRIPTION: source.description,
+        upload.MANIFEST: source.manifest,
+    }
+    for place, part in enumerate(source.machine.parts):
+        if dry_run and part in source.machine.disks:
+            members[f"{place}{upload.SAMPLE_SUFFIX}"] = _sample(source.parts[part]).encode()
+        else:
+            members[str(place)] = source.parts.get(part)
+    for name, content in members.items():
+        if content is None:
+            continue
+        size = content.size if isinstance(content, Slice) else len(content)
+        yield vm_archive.header(name, size, 0)
+        if isinstance(content, Slice):
             yield content
-            if padding := vm_archive.padding(content.size):  # an empty frame would end the body
-                yield bytes(padding)
+        else:  # in frames of the usual size, and no empty one, which would end the body
+            yield from (content[at : at + CHUNK_BYTES] for at in range(0, size, CHUNK_BYTES))
+        if padding := vm_archive.padding(size):
+            yield bytes(padding)
     yield vm_archive.END
 
 
-def _unreadable(path: Path, error: OSError) -> BlixardError:
-    return invalid("path", f"cannot read {path}: {error.strerror}")
+def _sample(disk: Slice) -> upload.DiskSample:
+    tail = disk.read(max(0, disk.size - upload.TAIL_BYTES), upload.TAIL_BYTES)
+    return upload.DiskSample(disk.size, disk.read(0, upload.HEAD_BYTES), tail)

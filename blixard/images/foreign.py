@@ -23,6 +23,7 @@ SECTOR_BYTES = 512
 _DESCRIPTOR_BYTES_MAX = 1 << 20
 
 _VMDK = struct.Struct("<12xQ8xQQ")  # capacity; the descriptor's offset and length: in sectors
+_TABLES_OFFSET, _TABLES_AT_END = slice(56, 64), b"\xff" * 8  # gdOffset, GD_AT_END
 _VDI = struct.Struct("<76xI264xI28xI8xI")  # type, offset of data, block size, blocks allocated
 _VHD = struct.Struct(">8s40xQ4xI")  # cookie, current size, type
 _VHD_FIXED, _VHD_DYNAMIC = 2, 3
@@ -62,6 +63,11 @@ def check_whole(form: Form, read: Read, size: int) -> None:
             raise cut_short(form)
 
 
+def vmdk_capacity(header: bytes) -> int:
+    """The size in bytes of the disk in a VMDK that passed `check_whole`."""
+    return int(_VMDK.unpack_from(header)[0]) * SECTOR_BYTES
+
+
 def cut_short(form: Form) -> BlixardError:
     """The refusal of a file that ends too early."""
     return invalid("source", f"the {form.name} file is damaged or cut short: get it again")
@@ -76,6 +82,9 @@ def _check_vmdk(header: bytes, read: Read, size: int) -> None:
     whole = re.search(rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor)
     if not capacity or not whole:
         raise invalid("source", f"the VMDK is one of several files that make a disk; {FLATTEN}")
+    # A stream that VMware wrote has its tables at the end, and then an end marker of zeros.
+    if header[_TABLES_OFFSET] == _TABLES_AT_END and any(read(size - SECTOR_BYTES, 16)):
+        raise cut_short(Form.VMDK)
     if re.search(rb"parentFileNameHint|parentCID\s*=\s*(?!\s|(?i:f{8}))", descriptor):
         raise _changes(Form.VMDK, FLATTEN)
 

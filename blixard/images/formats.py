@@ -138,6 +138,12 @@ def _qcow2_size(header: bytes, size: int) -> int:
     return parsed.virtual_size_bytes // SECTOR_BYTES * SECTOR_BYTES
 
 
+def apparent_format(header: bytes) -> str:
+    """The format other than raw that `probe` takes these first bytes for; '' if there is none."""
+    known = (form.name for form in _FOREIGN if header.startswith(form.magic, form.offset))
+    return next(known, ImageFormat.QCOW2.value if header.startswith(qcow2.MAGIC) else "")
+
+
 def _refuse_foreign(header: bytes) -> None:
     for foreign in _FOREIGN:
         if header.startswith(foreign.magic, foreign.offset):

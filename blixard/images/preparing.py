@@ -124,6 +124,23 @@ class Preparer:
         await _watched(work, target.account)
 
 
+async def unpack_to_tar(
+    source: int, form: Form, target: int, look: Callable[[], Awaitable[None]]
+) -> None:
+    """Write a compressed tar archive or a zip archive into an empty file as a plain tar archive.
+
+    :param look: awaited repeatedly meanwhile; it stops the work by raising.
+    :raises BlixardError: INVALID_ARGUMENT, field ``source``.
+    :raises OSError: where a file cannot be read or written.
+    """
+    size = os.fstat(source).st_size
+    limits = _limits(size)
+    with _within(limits, size, "unpack it yourself"):
+        sandbox = image_sandbox()
+        work = unpack(sandbox, source, form, target, declared_raw=False, limits=limits, as_tar=True)
+        await _watched(work, look)
+
+
 async def _unpack(
     fd: int,
     form: Form,
@@ -174,9 +191,11 @@ def _limits(size: int) -> Limits:
 
 
 @contextmanager
-def _within(limits: Limits, size: int) -> Iterator[None]:
+def _within(
+    limits: Limits, size: int, by_hand: str = "make a raw or qcow2 file of it yourself"
+) -> Iterator[None]:
     """Say which limit a program has met."""
-    remedy = "if you trust it, make a raw or qcow2 file of it yourself, and import that"
+    remedy = f"if you trust it, {by_hand}, and import that"
     try:
         yield
     except TimeoutError as error:

@@ -30,10 +30,18 @@ class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def unpack(
-    sandbox: Sandbox, source: int, form: Form, target: int, *, declared_raw: bool, limits: Limits
+    sandbox: Sandbox,
+    source: int,
+    form: Form,
+    target: int,
+    *,
+    declared_raw: bool,
+    limits: Limits,
+    as_tar: bool = False,
 ) -> Unpacked:
     """Write the disk that a file holds into an empty one. The source's position tells how far.
 
+    :param as_tar: write all files of a compressed tar or a zip archive instead, as a plain tar.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, where it is damaged or does not hold
         just one disk.
     :raises OSError: where a file cannot be read or written; EFBIG past the limit.
@@ -45,6 +53,7 @@ async def unpack(
         "form": form,
         "target": target,
         "declared_raw": declared_raw,
+        "as_tar": as_tar,
         "limit": limits.file_bytes,
         "identity": None if who is None else (who.uid, who.gid),
     }

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import compress
+from typing import Any
 
-from blixard.machines.machine import Card, Machine, Part
+from msgspec.structs import replace
+
+from blixard.machines.machine import Card, Machine, Part, words
 from blixard.model import hardware, validate
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.hardware import DiskBus, NicModel
-from blixard.model.vm import DiskSpec, Firmware, Graphics, NicSpec, VmSpec
+from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME
 from blixard.model.volume import MIB
 
@@ -29,7 +34,9 @@ def name_for(machine: Machine) -> str:
     plain = "".join(char for char in letters if not unicodedata.combining(char))
     name = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")[:_NAME_MAX].rstrip("-")
     if not name:
-        raise invalid("name", "missing: the description has no name that a VM can have")
+        raise invalid(
+            "name", "missing: the description has no name that a VM can have: give one with --name"
+        )
     return name
 
 
@@ -38,8 +45,11 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
 
     :param taken: MACs that other VMs have.
     """
-    model = machine.cards[0].model if machine.cards else NicModel.VIRTIO
-    macs = [_mac(card) for card in machine.cards]
+    # A VM's NIC cannot be unplugged, and connecting the card could put a standby machine on the
+    # network next to the active one. So an unplugged card is left out.
+    cards = [card for card in machine.cards if card.connected]
+    model = next((card.model for card in (*cards, *machine.cards)), NicModel.VIRTIO)
+    macs = [_mac(card) for card in cards]
     # Every system has drivers for SATA and e1000.
     bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
     return VmSpec(
@@ -47,6 +57,10 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
         description=_line(machine.description),
         vcpus=machine.vcpus,
         memory_mib=machine.memory_mib,
+        max_vcpus=machine.max_vcpus,
+        max_memory_mib=machine.max_memory_mib,
+        labels=_labels(machine.tags),
+        autostart=Autostart.ALWAYS if machine.autostart else Autostart.PREVIOUS,
         nics=tuple(
             NicSpec(mac="" if mac in taken or mac in macs[:place] else mac)
             for place, mac in enumerate(macs)
@@ -65,6 +79,20 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
         secure_boot=machine.secure_boot,
         hyperv=machine.hyperv,
     )
+
+
+def overridden(spec: VmSpec, given: Mapping[str, Any]) -> VmSpec:
+    """The spec with the caller's values. A given size also replaces the machine's maximum."""
+    maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in given}
+    return replace(spec, **{**maximums, **given})
+
+
+def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
+    """The networks for `on_networks`, without those that were given for unplugged cards."""
+    if len(networks) == len(machine.cards):
+        return tuple(compress(networks, (card.connected for card in machine.cards)))
+    all_unplugged = machine.cards and not any(card.connected for card in machine.cards)
+    return () if all_unplugged and len(networks) == 1 else networks
 
 
 def on_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSpec, ...]:
@@ -93,18 +121,34 @@ def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, 
         *_of_boot(machine, spec, state),
         *_of_disks(machine, spec),
         *_of_cards(machine, spec),
+        *_of_settings(machine, spec),
         *machine.differences,
     )
 
 
 def _line(text: str) -> str:
-    line = " ".join("".join(char if char.isprintable() else " " for char in text).split())
-    return line.encode()[: BY_NAME["description"].maximum].decode(errors="ignore")
+    return _single_line(text).encode()[: BY_NAME["description"].maximum].decode(errors="ignore")
+
+
+def _single_line(text: str) -> str:
+    return " ".join("".join(char if char.isprintable() else " " for char in text).split())
+
+
+def _labels(tags: Sequence[str]) -> dict[str, str]:
+    """``TAG=true`` for each tag that is a valid label key."""
+    labels: dict[str, str] = {}
+    for tag in tags[: BY_NAME["labels"].maximum]:
+        with suppress(BlixardError):
+            validate.string_map({tag: "true"}, "labels", entries=1)
+            labels[tag] = "true"
+    return labels
 
 
 def _mac(card: Card) -> str:
     """As it is written here; empty where the card cannot keep it."""
     mac = card.mac.lower().replace("-", ":")
+    if len(mac) == 12:  # VirtualBox writes no separators
+        mac = ":".join(mac[start : start + 2] for start in range(0, 12, 2))
     try:
         validate.mac(mac)
     except BlixardError:
@@ -136,6 +180,14 @@ def _of_boot(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
 
 
 def _of_disks(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    root = machine.disks[0]
+    if machine.root_disk_guessed:
+        yield (
+            f"disk {root.label} is the root disk, but the description does not say which "
+            "controller boots first: name another disk with --root-disk if that is wrong"
+        )
+    if root.read_only:
+        yield f"disk {root.label} was read-only; as the root disk it can be written"
     for part in machine.disks:
         if part.bus != spec.disk_bus:
             yield f"disk {part.label} is on {spec.disk_bus}, not {part.bus}"
@@ -145,12 +197,35 @@ def _of_disks(machine: Machine, spec: VmSpec) -> Iterator[str]:
 
 
 def _of_cards(machine: Machine, spec: VmSpec) -> Iterator[str]:
-    for place, (card, nic) in enumerate(zip(machine.cards, spec.nics, strict=False), 1):
+    nics = iter(spec.nics)
+    for place, card in enumerate(machine.cards, 1):
+        if not card.connected:
+            mac = f" with the MAC address {_mac(card)}" if _mac(card) else ""
+            yield (
+                f"card {place} does not come along because it was unplugged (link down): it was on "
+                f"{card.network or 'user'}{mac}; to connect it, use blixard vm update --nic"
+            )
+            continue
+        nic = next(nics, None)
+        if nic is None:
+            yield f"card {place} does not come along"
+            continue
         if card.network or nic.network != NicSpec().network:
             yield f"card {place} is on network {nic.network}; it was on {card.network or 'user'}"
         if card.model != spec.nic_model:
             yield f"card {place} has the model {spec.nic_model}, not {card.model}"
         if not nic.mac or nic.mac != _mac(card):
             yield f"card {place} has a new MAC address"
-    for place in range(len(spec.nics), len(machine.cards)):
-        yield f"card {place + 1} does not come along"
+
+
+def _of_settings(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    if machine.autostart and spec.autostart is Autostart.ALWAYS:
+        yield (
+            "the machine started with its host, so the VM has autostart always: turn that off on "
+            "the old host, or both will run after a reboot"
+        )
+    if lost := [tag for tag in machine.tags if tag not in spec.labels]:
+        yield f"these tags do not come along as labels: {words(', '.join(lost))}"
+    notes = _line(machine.description)
+    if spec.description == notes != _single_line(machine.description):
+        yield f"the notes are cut to {BY_NAME['description'].maximum} bytes"

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
 from xml.etree.ElementTree import Element
 
+from blixard.machines.libvirt_differences import differences, is_drive, source_of
 from blixard.machines.machine import (
-    OTHER_CHIPSET,
     Card,
     Machine,
     Part,
-    disc_left_out,
-    left_out,
+    capped,
+    check_counts,
     number,
     unreadable,
     words,
@@ -33,17 +33,8 @@ _SYSTEMS = (
     ("microsoft.com/win/10", GuestOs.WINDOWS_10),
     ("microsoft.com/win/2k", GuestOs.WINDOWS_SERVER),
 )
-_LEFT_OUT = {
-    "sound": "the sound card",
-    "redirdev": "USB redirection",
-    "hostdev": "a device of the host",
-    "filesystem": "a shared directory of the host",
-    "smartcard": "the smart card reader",
-    "shmem": "memory shared with the host",
-    "memory": "a memory module",
-    "vsock": "the vsock device",
-    "parallel": "the parallel port",
-}
+_LAST = 9999
+"""Sorts after every boot order."""
 
 
 def platform_problem(root: Element) -> str:
@@ -57,48 +48,98 @@ def platform_problem(root: Element) -> str:
 
 
 def hard_disks(root: Element) -> list[Element]:
-    """Its disks but for CD-ROM and floppy drives, the one that it boots from first."""
-    disks = [one for one in root.iterfind("devices/disk") if not _is_drive(one)]
-    return sorted(disks, key=lambda one: number(attribute(one, "boot", "order", "9999"), "<boot>"))
+    """Its disks but for CD-ROM and floppy drives, the one that it boots from first.
+
+    Disks without a boot order are sorted as libvirt sorts them: buses in the order of their first
+    disk, and on each bus by target name (vda, vdb, ..., vdaa).
+    """
+    disks = _listed_disks(root)
+    buses = {bus: rank for rank, bus in enumerate(dict.fromkeys(map(_bus, disks)))}
+
+    def rank(disk: Element) -> tuple[int, int, int, str]:
+        name = attribute(disk, "target", "dev")
+        return _boot_order(disk), buses[_bus(disk)], len(name), name
+
+    return sorted(disks, key=rank)
 
 
 def read(root: Element) -> Machine:
     """:raises BlixardError: INVALID_ARGUMENT."""
     if problem := platform_problem(root):
         raise unreadable(problem)
+    listed, interfaces = _listed_disks(root), root.findall("devices/interface")
+    check_counts(len(listed), len(interfaces))
+    listed.sort(key=_boot_order)
+    disks = hard_disks(root)
+    if all(map(_pci_address, interfaces)):
+        interfaces.sort(key=_pci_address)
+    most_vcpus, most_mib = number(root.findtext("vcpu", "1"), "<vcpu>"), memory_mib(root)
+    vcpus = number(attribute(root, "vcpu", "current", str(most_vcpus)), "<vcpu current>")
+    mib = _mib(root, "currentMemory") if root.find("currentMemory") is not None else 0
     uefi = attribute(root, "os", "firmware") == "efi"
     uefi |= attribute(root, "os/loader", "type") == "pflash"
     emulated = root.find("devices/tpm/backend[@type='emulator']") is not None
     return Machine(
         name=root.findtext("name", "").strip(),
         description=": ".join(filter(None, map(root.findtext, ("title", "description")))),
-        vcpus=number(root.findtext("vcpu", "1"), "<vcpu>"),
-        memory_mib=memory_mib(root),
+        vcpus=min(vcpus, most_vcpus),
+        memory_mib=min(mib or most_mib, most_mib),
+        max_vcpus=most_vcpus if vcpus < most_vcpus else 0,
+        max_memory_mib=most_mib if 0 < mib < most_mib else 0,
         os=_os(attribute(root, "metadata/libosinfo/os", "id")),
         firmware=Firmware.UEFI if uefi else Firmware.BIOS,
         secure_boot=uefi and _secure_boot(root),
-        tpm=root.find("devices/tpm") is not None,
+        tpm=_has_tpm(root),
         hyperv=root.find("features/hyperv") is not None,
         clock=_clock(root),
         screen=root.find("devices/graphics") is not None,
-        disks=tuple(_disk(root, disk) for disk in hard_disks(root)),
-        cards=tuple(map(_card, root.iterfind("devices/interface"))),
+        disks=tuple(_disk(root, disk, listed.index(disk)) for disk in disks),
+        cards=tuple(map(_card, interfaces)),
         variables=_variables(root) if uefi else None,
         tpm_state=Part("tpm", TPM_STATE, "raw") if emulated else None,
-        differences=tuple(dict.fromkeys(_differences(root))),
+        differences=capped(differences(root, disks, interfaces)),
     )
 
 
 def memory_mib(root: Element) -> int:
     """As much as its guest can have."""
-    unit = attribute(root, "memory", "unit", "KiB")
+    return _mib(root, "memory")
+
+
+def _mib(root: Element, tag: str) -> int:
+    unit = attribute(root, tag, "unit", "KiB")
     if unit.lower() not in _BYTES:
-        raise unreadable(f"<memory> has the unit '{words(unit)}': write KiB, MiB or GiB")
-    return number(root.findtext("memory", ""), "<memory>") * _BYTES[unit.lower()] >> 20
+        raise unreadable(f"<{tag}> has the unit '{words(unit)}': write KiB, MiB or GiB")
+    return number(root.findtext(tag, ""), f"<{tag}>") * _BYTES[unit.lower()] >> 20
 
 
-def _is_drive(disk: Element) -> bool:
-    return disk.get("device") in {"cdrom", "floppy"}
+def _listed_disks(root: Element) -> list[Element]:
+    return [disk for disk in root.iterfind("devices/disk") if not is_drive(disk)]
+
+
+def _boot_order(disk: Element) -> int:
+    return number(attribute(disk, "boot", "order", str(_LAST)), "<boot>")
+
+
+def _bus(disk: Element) -> str:
+    prefix = attribute(disk, "target", "dev")[:2]
+    return attribute(disk, "target", "bus", {"vd": "virtio", "hd": "ide"}.get(prefix, "scsi"))
+
+
+def _pci_address(device: Element) -> tuple[int, ...]:
+    """Domain, bus, slot and function; empty if the device has no valid PCI address."""
+    address = device.find("address[@type='pci']")
+    if address is None:
+        return ()
+    fields = [address.get(name, "0").lower() for name in ("domain", "bus", "slot", "function")]
+    if not all(re.fullmatch(r"0x[0-9a-f]{1,8}|[0-9]{1,8}", field) for field in fields):
+        return ()
+    return tuple(int(field, 16 if field.startswith("0x") else 10) for field in fields)
+
+
+def _has_tpm(root: Element) -> bool:
+    paths = ("devices/tpm", "commandline/arg[@value='-tpmdev']")
+    return any(root.find(path) is not None for path in paths)
 
 
 def _os(identifier: str) -> GuestOs:
@@ -125,14 +166,9 @@ def _variables(root: Element) -> Part | None:
     return Part("nvram", file, attribute(root, "os/nvram", "format", "raw")) if file else None
 
 
-def _source(disk: Element) -> str:
-    named = (attribute(disk, "source", name) for name in ("file", "dev", "volume", "name"))
-    return next(filter(None, named), "")
-
-
-def _disk(root: Element, disk: Element) -> Part:
-    label = words(attribute(disk, "target", "dev"))
-    bus = attribute(disk, "target", "bus", {"vd": "virtio", "hd": "ide"}.get(label[:2], "scsi"))
+def _disk(root: Element, disk: Element, position: int) -> Part:
+    label, bus = words(attribute(disk, "target", "dev")), _bus(disk)
+    backing = disk.find("backingStore")
     if bus == "scsi":
         index = attribute(disk, "address", "controller", "0")
         controllers = root.iterfind("devices/controller[@type='scsi']")
@@ -140,10 +176,12 @@ def _disk(root: Element, disk: Element) -> Part:
         bus = "scsi" if (model or "").startswith("virtio") else model or "lsilogic"
     return Part(
         label=label,
-        file=_source(disk),
+        file=source_of(disk),
         format=attribute(disk, "driver", "type", "raw"),
         bus=words(bus),
         read_only=disk.find("readonly") is not None,
+        position=position,
+        backing_file="" if backing is None else words(source_of(backing)),
     )
 
 
@@ -151,26 +189,14 @@ def _card(interface: Element) -> Card:
     kind = interface.get("type", "")
     source = attribute(interface, "source", kind) or attribute(interface, "source", "dev")
     model = attribute(interface, "model", "type", "rtl8139")
+    network = [] if kind == "user" else [f"{kind} {source}"]
+    if vlans := [tag.get("id", "") for tag in interface.iterfind("vlan/tag")]:
+        network.append(f"VLAN {' '.join(vlans)}")
+    if name := attribute(interface, "filterref", "filter"):
+        network.append(f"behind the filter {name}")
     return Card(
         mac=attribute(interface, "mac", "address"),
         model="virtio" if model.startswith("virtio") else words(model),
-        network="" if kind == "user" else words(f"{kind} {source}"),
+        network=", ".join(map(words, network)),
+        connected=attribute(interface, "link", "state") != "down",
     )
-
-
-def _differences(root: Element) -> Iterator[str]:
-    if "q35" not in attribute(root, "os/type", "machine"):
-        yield OTHER_CHIPSET
-    for device in root.iterfind("devices/*"):
-        if device.tag in _LEFT_OUT:
-            yield left_out(_LEFT_OUT[device.tag])
-        elif device.tag == "disk" and _is_drive(device) and _source(device):
-            yield disc_left_out(_source(device))
-        elif device.tag == "graphics" and device.get("type") != "vnc":
-            yield f"the screen is VNC, not {words(device.get('type', ''))}: blixard vm display"
-    if root.find("os/kernel") is not None:
-        yield f"{left_out('the kernel that the host gave it')}: its disk needs a boot loader"
-    if root.find("cputune") is not None or root.find("numatune") is not None:
-        yield left_out("the tuning of CPUs and NUMA")
-    if root.find("commandline") is not None:
-        yield left_out("what was added to QEMU's command line")

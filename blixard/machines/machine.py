@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.hardware import GuestClock, GuestOs
 from blixard.model.vm import Firmware
+from blixard.model.vm_fields import BY_NAME
 
+DIFFERENCES_MAX = 50
 _WORDS_MAX = 120
 
 
@@ -17,6 +21,9 @@ class Part(Value, frozen=True):
     disk that begins empty. `format` is ``raw``, ``qcow2``, another of QEMU's, or empty where the
     content has to tell. `size_bytes` is a disk's, 0 where it is not said. `bus` is a value of
     DiskBus, or the name of one that VMs here do not have.
+
+    `position` orders the disks in `Machine.parts`. `href` is an OVF's file reference before URL
+    decoding. `backing_file` is the file that the description says the disk is an overlay of.
     """
 
     label: str
@@ -25,11 +32,19 @@ class Part(Value, frozen=True):
     size_bytes: int = 0
     bus: str = ""
     read_only: bool = False
+    position: int = 0
+    href: str = ""
+    backing_file: str = ""
 
     @property
     def file_name(self) -> str:
         """The file without its directory."""
-        return self.file.replace("\\", "/").rpartition("/")[2]
+        return base_name(self.file)
+
+    @property
+    def file_names(self) -> tuple[str, ...]:
+        """The names to look for. Some exporters do not URL-encode a name that contains ``%``."""
+        return tuple(dict.fromkeys((self.file_name, base_name(self.href or self.file))))
 
 
 class Card(Value, frozen=True):
@@ -40,17 +55,23 @@ class Card(Value, frozen=True):
     mac: str = ""
     model: str = "virtio"
     network: str = ""
+    connected: bool = True
 
 
 class Machine(Value, frozen=True):
     """`disks` begin with the one that it boots from. `differences` say what of it no VM here has,
-    a sentence each.
+    a sentence each. `max_vcpus` and `max_memory_mib` are 0 unless they exceed the current values.
     """
 
+    is_ovf: bool = False
     name: str = ""
     description: str = ""
     vcpus: int = 1
     memory_mib: int = 0
+    max_vcpus: int = 0
+    max_memory_mib: int = 0
+    autostart: bool = False
+    tags: tuple[str, ...] = ()
     os: GuestOs = GuestOs.OTHER
     firmware: Firmware = Firmware.BIOS
     secure_boot: bool = False
@@ -59,6 +80,7 @@ class Machine(Value, frozen=True):
     clock: GuestClock = GuestClock.UTC
     screen: bool = False
     disks: tuple[Part, ...] = ()
+    root_disk_guessed: bool = False
     cards: tuple[Card, ...] = ()
     variables: Part | None = None
     tpm_state: Part | None = None
@@ -66,14 +88,50 @@ class Machine(Value, frozen=True):
 
     @property
     def parts(self) -> tuple[Part, ...]:
-        """All that have a file, the small ones first."""
-        named = (self.variables, self.tpm_state, *self.disks)
+        """All parts that have a file, the small ones first.
+
+        Clients name the files of an upload by their index here, so the order must be the same in
+        every version. It follows `Part.position`, not the order in which the guest gets its disks.
+        """
+        disks = sorted(self.disks, key=lambda disk: disk.position)
+        named = (self.variables, self.tpm_state, *disks)
         return tuple(part for part in named if part is not None and part.file)
+
+
+def base_name(path: str) -> str:
+    """The last component of a Unix or Windows path."""
+    return path.replace("\\", "/").rpartition("/")[2]
+
+
+def check_counts(disks: int, cards: int) -> None:
+    """Readers call this before they look at any disk or card, which bounds their work.
+
+    :raises BlixardError: INVALID_ARGUMENT if there are more than a VM can have.
+    """
+    for count, most, what in (
+        (disks, BY_NAME["disks"].maximum + 1, "disks"),
+        (cards, BY_NAME["nics"].maximum, "network cards"),
+    ):
+        if count > most:
+            raise unreadable(f"it has {count} {what}, and a VM at most {most}")
+
+
+def capped(differences: Iterable[str]) -> tuple[str, ...]:
+    """The first `DIFFERENCES_MAX` distinct differences, and a count of the rest."""
+    listed: dict[str, None] = {}
+    more = 0
+    for difference in differences:
+        if len(listed) < DIFFERENCES_MAX:
+            listed[difference] = None
+        elif difference not in listed:
+            more += 1
+    return (*listed, f"{more} more differences are not listed") if more else tuple(listed)
 
 
 def words(text: str) -> str:
     """A stranger's text as messages quote it: one line, not long, nothing that terminals act on."""
-    line = " ".join("".join(char if char.isprintable() else " " for char in text).split())
+    start = text[: 4 * _WORDS_MAX]  # many devices may refer to the same long text
+    line = " ".join("".join(char if char.isprintable() else " " for char in start).split())
     return line if len(line) <= _WORDS_MAX else f"{line[:_WORDS_MAX]}..."
 
 
@@ -100,6 +158,7 @@ def disc_left_out(name: str) -> str:
     return f"{left_out(f'the disc {name}')}: import it as an image, and give it as cdrom"
 
 
+OLD_TPM = "the TPM has version 2.0, not 1.2"
 OTHER_CHIPSET = (
     "the chipset is Q35, not i440FX: devices have other places, so that Linux may name its network "
     "cards anew"

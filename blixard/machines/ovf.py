@@ -1,34 +1,32 @@
-"""A machine in the Open Virtualization Format, as VMware and VirtualBox export it.
-
-Sources: DMTF DSP0243 (OVF), and CIM_ResourceAllocationSettingData for the types of resources.
-"""
+"""A machine in the Open Virtualization Format, as VMware and VirtualBox export it."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from itertools import chain
 from urllib.parse import unquote
 from xml.etree.ElementTree import Element
 
-from blixard.machines.machine import (
-    Card,
-    Machine,
-    Part,
-    disc_left_out,
-    left_out,
-    number,
-    unreadable,
-    words,
+from blixard.machines.machine import Card, Machine, Part, capped, check_counts, unreadable, words
+from blixard.machines.ovf_differences import differences
+from blixard.machines.ovf_envelope import (
+    CARD,
+    CPU,
+    IDE,
+    MEMORY,
+    Envelope,
+    is_tpm,
+    is_version_0_9,
+    resource_id,
+    resource_type,
 )
-from blixard.machines.text import attribute, decoded
+from blixard.machines.text import attribute, text_at
+from blixard.machines.virtualbox import VirtualBoxSettings
+from blixard.model.errors import BlixardError, invalid
 from blixard.model.hardware import GuestClock, GuestOs
 from blixard.model.vm import Firmware
 
-_OTHER, _CPU, _MEMORY, _IDE, _CARD, _DISK = "1", "3", "4", "5", "10", "17"
-_DRIVES = {"14", "15", "16"}
-_LEFT_OUT = {"22": "the parallel port", "35": "the sound card"}
-_ITEMS = {"Item", "StorageItem", "EthernetPortItem"}
-_POWER = re.compile(r"byte(?:\*(2|10)\^(\d{1,2}))?")
+_POWER = re.compile(r"bytes?(?:\*(2|10)\^(\d{1,2}))?")
 _UNITS = {"kilobytes": 1 << 10, "megabytes": 1 << 20, "gigabytes": 1 << 30}
 _UNITS |= {"kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30}
 _SYSTEMS = (
@@ -37,85 +35,59 @@ _SYSTEMS = (
     (r"windows ?(9_|9g|10)", GuestOs.WINDOWS_10),  # VMware calls it 9
 )
 _LINUX = re.compile(r"linux|ubuntu|debian|rhel|red ?hat|centos|sles|suse|fedora|photon")
-_SUM = re.compile(r"(SHA1|SHA256|SHA512) ?\((.+)\) ?= ?([0-9a-f]+)", re.IGNORECASE)
+_NO_ADDRESS = 1 << 32
+"""Sorts after every address."""
 
 
-def read(envelope: Element) -> Machine:
+def read(root: Element) -> Machine:
     """:raises BlixardError: INVALID_ARGUMENT."""
-    systems = envelope.findall(".//VirtualSystem")
-    if len(systems) != 1:
-        raise unreadable(f"it has {len(systems)} machines: export one at a time")
-    (system,) = systems
-    items = _items(envelope, system)
-    config = {
-        one.get("key", ""): one.get("value", "").lower()
-        for one in system.iterfind("VirtualHardwareSection/*[@key]")
-    }
-    named = _system_name(system)
+    old = is_version_0_9(root)
+    try:
+        return _machine(Envelope(root))
+    except BlixardError as error:
+        if not old:
+            raise
+        remedy = "the file is OVF 0.9: export the machine again as OVF 1.0 or later"
+        raise invalid(error.field, f"{error.message} ({remedy})") from error
+
+
+def _machine(envelope: Envelope) -> Machine:
+    system, config = envelope.system, envelope.config
+    disk_items, card_items = envelope.disk_items(), envelope.of_type(CARD)
+    check_counts(len(disk_items), len(card_items))
+    virtualbox = VirtualBoxSettings(system)
+    named = f"{_system_name(system)} {virtualbox.os_type.lower()}"
     windows = re.search(r"\bwin", named) is not None
-    uefi = config.get("firmware") == "efi"
-    uefi |= attribute(system, "Machine/Hardware/Firmware", "type").startswith("EFI")
-    secure = {config.get("bootOptions.efiSecureBootEnabled"), config.get("uefi.secureBoot.enabled")}
-    memory = _only(items, _MEMORY, "memory")
-    unit = _bytes(_text(memory, "AllocationUnits") or "MB")
+    uefi = config.get("firmware") == "efi" or virtualbox.uefi
+    secure = {config.get("bootoptions.efisecurebootenabled"), config.get("uefi.secureboot.enabled")}
+    tpm = any(map(is_tpm, envelope.items)) or config.get("vtpm.present") == "true"
+    cpu, memory = _only(envelope, CPU, "CPUs"), _only(envelope, MEMORY, "memory")
+    unit = _bytes(text_at(memory, "AllocationUnits") or "MB")
+    disks, guessed = _disks(envelope, disk_items)
+    card_items.sort(key=lambda item: _address(item, "AddressOnParent"))
     return Machine(
-        name=_text(system, "Name") or system.get("id", ""),
-        description=_text(system, "AnnotationSection/Annotation"),
-        vcpus=number(_text(_only(items, _CPU, "CPUs"), "VirtualQuantity"), "the number of CPUs"),
-        memory_mib=number(_text(memory, "VirtualQuantity"), "the memory") * unit >> 20,
+        is_ovf=True,
+        name=text_at(system, "Name") or system.get("id", ""),
+        description=text_at(system, "AnnotationSection/Annotation"),
+        vcpus=envelope.quantity(text_at(cpu, "VirtualQuantity"), "the number of CPUs"),
+        memory_mib=envelope.quantity(text_at(memory, "VirtualQuantity"), "the memory") * unit >> 20,
         os=_os(named, windows=windows),
         firmware=Firmware.UEFI if uefi else Firmware.BIOS,
         secure_boot=uefi and "true" in secure,
-        tpm=any("vtpm" in _text(one, "ResourceSubType") for one in _of(items, _OTHER)),
+        tpm=tpm or virtualbox.has_tpm,
         hyperv=windows,
-        clock=GuestClock.LOCAL if windows else GuestClock.UTC,
+        clock=virtualbox.clock(GuestClock.LOCAL if windows else GuestClock.UTC),
         screen=True,
-        disks=_disks(envelope, system, items),
-        cards=tuple(map(_card, _of(items, _CARD))),
-        differences=tuple(_differences(envelope, system, items)),
+        disks=disks,
+        root_disk_guessed=guessed,
+        cards=virtualbox.completed([_card(item) for item in card_items]),
+        differences=capped(chain(differences(envelope), virtualbox.differences())),
     )
 
 
-def sums(manifest: bytes) -> dict[str, tuple[str, str]]:
-    """What a .mf file says: a file's name -> hashlib's name of the algorithm, and the sum.
-
-    :raises BlixardError: INVALID_ARGUMENT.
-    """
-    found = {}
-    for place, line in enumerate(decoded(manifest).splitlines(), 1):
-        if match := _SUM.fullmatch(line.strip()):
-            found[match[2]] = (match[1].lower(), match[3].lower())
-        elif line.strip():
-            raise unreadable(f"line {place} of its .mf file is not as in SHA256(FILE)= SUM")
-    return found
-
-
-def _text(element: Element, path: str) -> str:
-    return element.findtext(path, "").strip()
-
-
-def _items(envelope: Element, system: Element) -> list[Element]:
-    """The hardware; of an appliance that comes in several sizes, that of its default one."""
-    sizes = envelope.findall("DeploymentOptionSection/Configuration")
-    chosen = [one for one in sizes if one.get("default") in {"true", "1"}] or sizes
-    size = chosen[0].get("id", "") if chosen else ""
-    items = [
-        one
-        for one in system.iterfind("VirtualHardwareSection[1]/*")
-        if one.tag in _ITEMS
-        and one.get("bound", "normal") == "normal"
-        and ("configuration" not in one.attrib or size in one.attrib["configuration"].split())
-    ]
-    return sorted(items, key=lambda one: "configuration" in one.attrib)
-
-
-def _of(items: list[Element], kind: str) -> list[Element]:
-    return [one for one in items if _text(one, "ResourceType") == kind]
-
-
-def _only(items: list[Element], kind: str, what: str) -> Element:
+def _only(envelope: Envelope, kind: str, what: str) -> Element:
     """The item of a kind; that of the chosen size comes last, and replaces the general one."""
-    found = _of(items, kind)
+    found = envelope.of_type(kind)
     if not found:
         raise unreadable(f"its VirtualHardwareSection has no Item for the {what}")
     return found[-1]
@@ -131,7 +103,7 @@ def _bytes(unit: str) -> int:
 
 
 def _system_name(system: Element) -> str:
-    said = (_text(system, f"OperatingSystemSection/{name}") for name in ("OSType", "Description"))
+    said = (text_at(system, f"OperatingSystemSection/{name}") for name in ("OSType", "Description"))
     return " ".join((attribute(system, "OperatingSystemSection", "osType"), *said)).lower()
 
 
@@ -141,55 +113,96 @@ def _os(named: str, *, windows: bool) -> GuestOs:
     return next((kind for sign, kind in _SYSTEMS if re.search(sign, named)), GuestOs.OTHER)
 
 
-def _files(envelope: Element) -> Mapping[str, Element]:
-    return {one.get("id", ""): one for one in envelope.iterfind("References/File")}
+def _address(item: Element | None, *tags: str) -> int:
+    """The first of these fields that holds a number."""
+    for tag in tags:
+        text = "" if item is None else text_at(item, tag)
+        if re.fullmatch(r"[0-9]{1,9}", text):
+            return int(text)
+    return _NO_ADDRESS
 
 
-def _resource(item: Element) -> str:
-    """The id in ``ovf:/disk/ID``."""
-    return _text(item, "HostResource").rpartition("/")[2]
+def _disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[Part, ...], bool]:
+    """The disks with the boot disk first, and whether the boot disk is a guess.
+
+    The order is by controller type, controller number and address on the controller. OVF does not
+    rank controller types, so they keep the order of their first disks.
+    """
+    by_id = {text_at(item, "InstanceID"): item for item in envelope.items}
+    by_id.pop("", None)
+    controllers = {item: by_id.get(text_at(item, "Parent")) for item in items}
+    types = list(dict.fromkeys(map(_controller_type, controllers.values())))
+    boot_id = attribute(envelope.system, "BootOrderSection[@type='disk']", "instanceId")
+    boot_address = envelope.config.get("bios.hddorder", "").partition(",")[0].strip()
+
+    def location(item: Element) -> tuple[str, int, int]:
+        controller = controllers[item]
+        number = _address(controller, "Address", "BusNumber")
+        return _controller_type(controller), number, _address(item, "AddressOnParent")
+
+    def boots(item: Element) -> bool:
+        if boot_id:
+            return text_at(item, "InstanceID") == boot_id
+        return "{}{}:{}".format(*location(item)) == boot_address
+
+    def rank(item: Element) -> tuple[bool, int, int, int, int]:
+        kind, number, address = location(item)
+        instance = _address(controllers[item], "InstanceID")
+        return not boots(item), types.index(kind), number, instance, address
+
+    listed = sorted(items, key=lambda item: text_at(item, "InstanceID") != boot_id)
+    disks = tuple(
+        _disk(envelope, item, _bus(controllers[item]), listed.index(item))
+        for item in sorted(items, key=rank)
+    )
+    return disks, len(types) > 1 and not any(map(boots, items))
 
 
-def _disks(envelope: Element, system: Element, items: list[Element]) -> tuple[Part, ...]:
-    """In the order of the description, but for one that VMware is told to boot from."""
-    disks = {one.get("diskId", ""): one for one in envelope.iterfind("DiskSection/Disk")}
-    controllers = {_text(one, "InstanceID"): one for one in items}
-    boot = attribute(system, "BootOrderSection[@type='disk']", "instanceId")
-    found = []
-    for item in sorted(_of(items, _DISK), key=lambda one: _text(one, "InstanceID") != boot):
-        label = words(_resource(item))
-        disk = disks.get(_resource(item))
-        if disk is None:
-            raise unreadable(f"its DiskSection has no disk '{label}', which the machine has")
-        capacity = number(disk.get("capacity", ""), f"the capacity of disk {label}")
-        found.append(
-            Part(
-                label=label,
-                file=_file(envelope, disk, label),
-                size_bytes=capacity * _bytes(disk.get("capacityAllocationUnits", "byte")),
-                bus=_bus(controllers.get(_text(item, "Parent"))),
-            )
-        )
-    return tuple(found)
+def _disk(envelope: Envelope, item: Element, bus: str, position: int) -> Part:
+    label = words(resource_id(item))
+    disk = envelope.disks.get(resource_id(item))
+    if disk is None:
+        raise unreadable(f"its DiskSection has no disk '{label}', which the machine has")
+    capacity = envelope.quantity(disk.get("capacity", ""), f"the capacity of disk {label}")
+    file = _file(envelope, disk, label)
+    href = "" if file is None else file.attrib["href"]
+    compressed = file is not None and file.get("compression", "identity") != "identity"
+    raw = re.search(r"\braw$", disk.get("format", ""), re.IGNORECASE) and not compressed
+    return Part(
+        label=label,
+        file=unquote(href),
+        format="raw" if raw else "",
+        size_bytes=capacity * _bytes(disk.get("capacityAllocationUnits", "byte")),
+        bus=bus,
+        position=position,
+        href=href,
+    )
 
 
-def _file(envelope: Element, disk: Element, label: str) -> str:
-    if "parentRef" in disk.attrib:
+def _file(envelope: Envelope, disk: Element, label: str) -> Element | None:
+    """None for a disk that begins empty."""
+    if disk.get("parentRef"):
         raise unreadable(f"disk {label} holds only changes: export the machine without snapshots")
-    if "fileRef" not in disk.attrib:
-        return ""
-    file = _files(envelope).get(disk.attrib["fileRef"])
+    if not disk.get("fileRef", "").strip():
+        return None
+    file = envelope.files.get(disk.attrib["fileRef"])
     if file is None or not file.get("href"):
         raise unreadable(f"its References have no file for disk {label}")
     if "chunkSize" in file.attrib:
         raise unreadable(f"disk {label} is cut into chunks: export it without --chunkSize")
-    return unquote(file.attrib["href"])
+    return file
+
+
+def _controller_type(controller: Element | None) -> str:
+    """ide, scsi, sata or nvme, as in VMware's device names."""
+    bus = _bus(controller)
+    return bus if bus in {"ide", "sata", "nvme"} else "scsi"
 
 
 def _bus(controller: Element | None) -> str:
-    if controller is None or _text(controller, "ResourceType") == _IDE:
+    if controller is None or resource_type(controller) == IDE:
         return "ide"
-    kind = _text(controller, "ResourceSubType").lower()
+    kind = text_at(controller, "ResourceSubType").lower()
     for sign, bus in (("ahci", "sata"), ("nvme", "nvme"), ("virtio", "scsi")):
         if sign in kind:
             return bus
@@ -197,22 +210,14 @@ def _bus(controller: Element | None) -> str:
 
 
 def _card(item: Element) -> Card:
-    model = _text(item, "ResourceSubType").lower() or "e1000"
-    return Card(
-        mac=_text(item, "Address"),
-        model="virtio" if model.startswith("virtio") else words(model),
-        network=words(f"network {_text(item, 'Connection')}"),
+    model = text_at(item, "ResourceSubType").lower() or "e1000"
+    at_power_on = (
+        text_at(item, "AutomaticAllocation"),
+        attribute(item, "Config[@key='connectable.startConnected']", "value"),
     )
-
-
-def _differences(envelope: Element, system: Element, items: list[Element]) -> Iterator[str]:
-    if _of(items, _CARD):
-        yield "network cards have other places, so that Linux may name them anew: enp1s0, enp2s0"
-    for item in items:
-        kind = _text(item, "ResourceType")
-        if kind in _LEFT_OUT:
-            yield left_out(_LEFT_OUT[kind])
-        elif kind in _DRIVES and (file := _files(envelope).get(_resource(item))) is not None:
-            yield disc_left_out(file.get("href", ""))
-    if keys := [one.get("key", "") for one in system.iterfind("ProductSection/Property")]:
-        yield f"the guest is told no OVF properties ({words(', '.join(keys))}): give it user_data"
+    return Card(
+        mac=text_at(item, "Address"),
+        model="virtio" if model.startswith("virtio") else words(model),
+        network=words(f"network {text_at(item, 'Connection')}"),
+        connected=not any(said.lower() in {"false", "0"} for said in at_power_on),
+    )

@@ -4,22 +4,31 @@ from __future__ import annotations
 
 import re
 
+from msgspec.structs import replace
+
 from blixard.machines import libvirt_domain, ovf, proxmox
-from blixard.machines.machine import Machine, unreadable, words
+from blixard.machines.machine import Machine, base_name, unreadable, words
 from blixard.machines.text import decoded, tree
-from blixard.model.vm_fields import BY_NAME
+from blixard.model.errors import invalid
 
 SUFFIXES = (".ovf", ".conf", ".xml")
 """How the names of descriptions end."""
 DESCRIPTION_MAX = 4 << 20
 """An OVF with a licence in several languages has some hundred KiB."""
+BARE_DISK_REMEDY = (
+    "import the .ovf or .ova that belongs to the disk, or import the disk with blixard image "
+    "import and create a VM from that image with blixard vm create"
+)
 
+_PATH_MAX = 4096
 _VMX = re.compile(r"^virtualHW\.version\s*=", re.MULTILINE | re.IGNORECASE)
 
 
-def read(data: bytes) -> Machine:
+def read(data: bytes, root_disk: str = "") -> Machine:
     """The machine of an OVF, a Proxmox configuration or a libvirt domain's XML, told by content.
 
+    :param root_disk: the label or file name of the disk to boot from, instead of the reader's
+        choice.
     :raises BlixardError: INVALID_ARGUMENT, with what is wrong and where.
     """
     if len(data) > DESCRIPTION_MAX:
@@ -27,20 +36,35 @@ def read(data: bytes) -> Machine:
     machine = _of_any_kind(decoded(data))
     if not machine.disks:
         raise unreadable("it names no disk: make the VM with blixard vm create")
-    for count, most, what in (
-        (len(machine.disks), BY_NAME["disks"].maximum + 1, "disks"),
-        (len(machine.cards), BY_NAME["nics"].maximum, "network cards"),
-    ):
-        if count > most:
-            raise unreadable(f"it has {count} {what}, and a VM at most {most}")
+    for part in machine.parts:
+        if max(len(part.file), len(part.href)) > _PATH_MAX:
+            raise unreadable(f"the file name of {part.label} has more than {_PATH_MAX} characters")
+    if root_disk:
+        machine = _with_root_disk(machine, root_disk)
     if not machine.disks[0].file:
-        raise unreadable(f"disk {machine.disks[0].label}, which it boots from, is no file")
+        raise unreadable(
+            f"disk {machine.disks[0].label}, which it boots from, is no file: "
+            "name another root disk with --root-disk"
+        )
     return machine
+
+
+def _with_root_disk(machine: Machine, name: str) -> Machine:
+    named = [disk for disk in machine.disks if disk.label == name]
+    named = named or [disk for disk in machine.disks if base_name(name) in disk.file_names]
+    if len(named) != 1:
+        labels = ", ".join(disk.label for disk in machine.disks)
+        matches = f"{len(named)} disks" if named else "no disk"
+        raise invalid("root_disk", f"'{words(name)}' names {matches}: give one of {labels}")
+    others = (disk for disk in machine.disks if disk is not named[0])
+    return replace(machine, disks=(named[0], *others), root_disk_guessed=False)
 
 
 def _of_any_kind(text: str) -> Machine:
     if _VMX.search(text):
         raise unreadable("it is a .vmx file: export the machine as OVF (ovftool NAME.vmx NAME.ovf)")
+    if text.startswith("# Disk DescriptorFile"):
+        raise unreadable(f"it is the descriptor of a VMDK disk, not of a VM: {BARE_DISK_REMEDY}")
     if not text.lstrip().startswith("<"):
         return proxmox.read(text)
     root = tree(text)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator
 
+from blixard.machines.machine import words
+from blixard.machines.tar_headers import HeaderParser, Kind
 from blixard.model.validate import shown
 from blixard.model.vm_archive import (
     BLOCK_BYTES,
@@ -38,6 +40,8 @@ class ArchiveReader:
         self._body = body
         self._buffer = bytearray()
         self._done = 0
+        self._ended = False
+        self._headers = HeaderParser()
         self.disk_name = ""
         self.disk_bytes = 0
         self.disk_sha256 = ""
@@ -59,15 +63,32 @@ class ArchiveReader:
         """The disk's bytes in order."""
         return self.content(self.disk_name, self.disk_bytes)
 
-    async def first_name(self) -> str:
-        """That of the first member, which is still to be read."""
-        await self._more(BLOCK_BYTES, SUMS)
-        return read_header(bytes(self._buffer[:BLOCK_BYTES]))[0]
+    async def peek(self, count: int) -> bytes:
+        """The next bytes, which stay to be read; fewer than `count` only at the body's end."""
+        while len(self._buffer) < count and (piece := await self._next()) is not None:
+            self._buffer += piece
+        return bytes(self._buffer[:count])
+
+    async def unparsed(self) -> AsyncIterator[bytes]:
+        """All bytes that have not been read yet."""
+        yield bytes(self._buffer)
+        self._buffer.clear()
+        while (piece := await self._next()) is not None:
+            yield piece
 
     async def member(self) -> tuple[str, int] | None:
-        """The next one's name and size; None at the end."""
-        block = await self._take(BLOCK_BYTES, "the next header")
-        return read_header(block) if any(block) else None
+        """The next file's name and size; None at the end. Directories and links are skipped."""
+        # Some exporters leave out the blocks of zeros that end an archive.
+        while any(await self.peek(BLOCK_BYTES)):
+            kind, name, size = self._headers.parse(await self._take(BLOCK_BYTES, "a header"))
+            if kind is Kind.FILE:
+                return name, size
+            if kind is Kind.EXTENSION:
+                self._headers.extend(await self.whole(name, size, size))
+            else:
+                async for _ in self.content(words(name), size):
+                    pass
+        return None
 
     async def content(self, name: str, size: int) -> AsyncIterator[bytes]:
         """The bytes of the member whose header was read, in order."""
@@ -79,20 +100,20 @@ class ArchiveReader:
             del self._buffer[: len(piece)]
             left -= len(piece)
             yield piece
-        await self._skip_padding(size, name)
+        await self._skip_padding(size)
 
     async def whole(self, name: str, size: int, limit: int) -> bytes:
         """As `content`, of a member of at most `limit` bytes."""
         if size > limit:
             raise refused(f"has a {name} of {size} bytes: at most {limit}")
         data = await self._take(size, name)
-        await self._skip_padding(size, name)
+        await self._skip_padding(size)
         return data
 
     async def drain(self) -> None:
         """Read the zeros with which programs fill an archive up."""
         extra = 0
-        async for piece in self._body:
+        while (piece := await self._next()) is not None:
             extra += len(piece)
             if extra > FILLING_MAX:
                 raise refused("goes on after its end")
@@ -102,12 +123,19 @@ class ArchiveReader:
         if await self._take(len(END), "its end") != END:
             raise refused(f"holds more than {SUMS}, {MANIFEST} and {self.disk_name}")
         extra = bytes(self._buffer)
-        async for piece in self._body:
+        while (piece := await self._next()) is not None:
             extra += piece
             if len(extra) > RECORD_BYTES:
                 break
         if extra.strip(b"\0") or len(extra) > RECORD_BYTES:
             raise refused("goes on after its end")
+
+    async def _next(self) -> bytes | None:
+        """The body's next piece; None at its end, after which the transport is not asked again."""
+        piece = None if self._ended else await anext(self._body, None)
+        self._ended = piece is None
+        self._done += len(piece or b"")
+        return piece
 
     async def _small(self, name: str, limit: int) -> bytes:
         return await self.whole(*await self._header(name), limit)
@@ -119,8 +147,9 @@ class ArchiveReader:
             raise refused(f"has {printable} where {' or '.join(due)} is due")
         return name, size
 
-    async def _skip_padding(self, size: int, name: str) -> None:
-        await self._take(padding(size), name)
+    async def _skip_padding(self, size: int) -> None:
+        await self.peek(padding(size))
+        del self._buffer[: padding(size)]
 
     async def _take(self, count: int, name: str) -> bytes:
         await self._more(count, name)
@@ -130,10 +159,5 @@ class ArchiveReader:
 
     async def _more(self, count: int, name: str) -> None:
         """Have at least `count` bytes at hand."""
-        while len(self._buffer) < count:
-            try:
-                piece = await anext(self._body)
-            except StopAsyncIteration:
-                raise refused(f"is cut: it ends after {self._done} bytes, in {name}") from None
-            self._buffer += piece
-            self._done += len(piece)
+        if len(self._buffer) < count and len(await self.peek(count)) < count:
+            raise refused(f"is cut: it ends after {self._done} bytes, in {name}")

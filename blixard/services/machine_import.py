@@ -1,142 +1,269 @@
 """A VM from another hypervisor's machine, which arrives as a tar archive. An OVA is one.
 
-The description comes first: an OVF, a configuration of Proxmox or a domain's XML. Then, in any
-order, the files that it names, each under its name or its place in `Machine.parts`. An OVF's list
-of checksums counts for the files after it. Other members are passed over.
+The archive has a description: an OVF, a configuration of Proxmox or a domain's XML. The files that
+the description names follow in any order, each under its name or as blixard.machines.upload
+describes. Every checksum in an OVF manifest is verified, wherever the manifest is in the archive.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
 from functools import partial
-from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.images.published import Published
+from blixard.images.formats import HEADER_BYTES
+from blixard.images.forms import FLATTEN
 from blixard.images.stored import StoredImage
-from blixard.machines import fitting, ovf, reading
-from blixard.machines.machine import Machine, Part, words
+from blixard.machines import fitting, manifest, reading, upload
+from blixard.machines.machine import Machine, Part, base_name, words
+from blixard.machines.manifest import Digests, Manifest
+from blixard.machines.upload import DiskSample
 from blixard.model import requests as r
 from blixard.model.boot_state import tpm_in, variables_in
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat
+from blixard.model.sizes import format_bytes
 from blixard.model.vm import VmSpec
 from blixard.model.vm_archive import refused
+from blixard.model.volume import MIB
+from blixard.services import machine_disks
 from blixard.services.archive_reader import ArchiveReader
 from blixard.services.checks_clone import import_changes
 from blixard.services.core import Core, Request
+from blixard.services.machine_upload import Description
 from blixard.services.vm_cargo import Cargo
 from blixard.services.vm_export import scratch
 from blixard.services.vm_landing import Landing, made_by
-from blixard.vm.flatten import flatten
 
 SMALL_MAX = 64 << 20
 """Of a volume with variables or a TPM's state: storage gives Proxmox 4 MiB or so for each."""
-MEMBERS_MAX = 256
 
 
 async def import_machine(
-    ctx: Request, request: r.ImportVmRequest, reader: ArchiveReader, cargo: Cargo
+    ctx: Request,
+    request: r.ImportVmRequest,
+    description: Description,
+    reader: ArchiveReader,
+    cargo: Cargo,
 ) -> r.VmReply:
-    """The VM, and what differs as warnings. A dry run reads no further than to the first disk."""
+    """The VM, and what differs as warnings. A dry run checks the disks it gets, and stores none."""
     core = ctx.core
-    first = await reader.member()
-    assert first is not None, "its name was seen"
-    machine = await in_thread(
-        partial(reading.read, await reader.whole(*first, reading.DESCRIPTION_MAX))
-    )
+    machine = await in_thread(partial(reading.read, description.data, request.root_disk))
     spec = fitting.spec_for(machine, request.name or fitting.name_for(machine), core.state.macs)
-    spec = replace(spec, nics=fitting.on_networks(spec.nics, request.networks))
-    spec = replace(spec, **import_changes(request))
-    landing = Landing(ctx, spec, request.power, volumes=[one.volume for one in spec.disks])
+    networks = fitting.connected_networks(machine, request.networks)
+    spec = replace(spec, nics=fitting.on_networks(spec.nics, networks))
+    spec = fitting.overridden(spec, import_changes(request))
+    landing = Landing(ctx, spec, request.power, volumes=[disk.volume for disk in spec.disks])
     landing.check(cargo, machine.disks[0].size_bytes)
-    files = _Files(core, machine, spec, reader, cargo)
-    await files.take_in(disks=not request.dry_run)
+    checksums = _Checksums(machine, description)
+    files = _Files(core, machine, spec, reader, cargo, checksums)
+    await files.take_in(dry_run=request.dry_run)
     if request.dry_run:
-        vm = landing.foresee(cargo, machine.disks[0].size_bytes)
-        return r.VmReply(vm=vm, warnings=fitting.differences(machine, vm.spec, cargo.boot_state))
-    made = made_by(core, await landing.commit(files.root_disk(), cargo), spec.name)
-    differences = fitting.differences(machine, made.spec if made.node else spec, cargo.boot_state)
-    return r.VmReply(vm=made, warnings=(*differences, *files.unchecked))
+        vm = landing.foresee(cargo, files.root_size_bytes())
+    else:
+        vm = made_by(core, await landing.commit(files.root_disk(), cargo), spec.name)
+    spec = vm.spec if vm.node else spec
+    differences = await in_thread(partial(fitting.differences, machine, spec, cargo.boot_state))
+    return r.VmReply(vm=vm, warnings=(*files.warnings(), *checksums.warnings(), *differences))
+
+
+class _Checksums:
+    """Verifies the files of an archive against its manifest."""
+
+    def __init__(self, machine: Machine, description: Description) -> None:
+        self._machine, self._description = machine, description
+        self._manifest = Manifest()
+        self._hashed: list[tuple[tuple[str, ...], Digests, str]] = []
+        # The client sends the manifest first. In an OVA it may be the last member.
+        self._may_follow = machine.is_ovf and description.name != upload.DESCRIPTION
+        self._manifest_bytes = 0
+
+    async def read_manifest(self, reader: ArchiveReader, name: str, size: int) -> None:
+        """Read the manifest whose header the reader has just read."""
+        data = await reader.whole(words(name), size, manifest.BYTES_MAX - self._manifest_bytes)
+        self._manifest_bytes += size
+        await in_thread(partial(self._manifest.add, data))
+
+    async def verified(
+        self, names: tuple[str, ...], shown: str, content: AsyncIterator[bytes]
+    ) -> AsyncIterator[bytes]:
+        """A file's content; raises at its end if the file is damaged."""
+        algorithms = self._manifest.algorithms(names)
+        if self._may_follow and not self._manifest.present:
+            algorithms.update(manifest.COMMON_ALGORITHMS)
+        digests = Digests(algorithms)
+        async for data in content:
+            if digests:
+                await in_thread(partial(digests.update, data))
+            yield data
+        self._manifest.verify(names, digests, shown)
+        self._hashed.append((names, digests, shown))
+
+    def finish(self) -> None:
+        """Verify the description, and the files that came before their manifest. Blocking."""
+        for hashed in self._hashed:
+            self._manifest.verify(*hashed)
+        if self._machine.is_ovf:
+            names = self._manifest.names_of_description(base_name(self._description.name))
+            digests = Digests(self._manifest.algorithms(names))
+            digests.update(self._description.data)
+            self._manifest.verify(names, digests, names[0])
+
+    def warnings(self) -> Iterator[str]:
+        """Names the disks that a manifest leaves out."""
+        for part in self._machine.parts if self._manifest.present else ():
+            if not self._manifest.algorithms(part.file_names):
+                yield f"{_shown(part)} is not verified: the .mf file has no checksum for it"
 
 
 class _Files:
-    """The members after the description."""
+    """The members of the archive other than the description."""
 
     def __init__(
-        self, core: Core, machine: Machine, spec: VmSpec, reader: ArchiveReader, cargo: Cargo
+        self,
+        core: Core,
+        machine: Machine,
+        spec: VmSpec,
+        reader: ArchiveReader,
+        cargo: Cargo,
+        checksums: _Checksums,
     ) -> None:
         self._core, self._machine, self._reader, self._cargo = core, machine, reader, cargo
+        self._checksums = checksums
         self._volumes = dict(zip(machine.disks[1:], spec.disks, strict=True))
         self._due = dict(enumerate(machine.parts))
-        self._sums: dict[str, tuple[str, str]] = {}
+        self._taken: set[str] = set()
         self._root: StoredImage | None = None
-        self.unchecked: tuple[str, ...] = ()
+        self._sizes: dict[Part, int] = {}
+        self._warnings: dict[Part, str] = {}
 
-    async def take_in(self, *, disks: bool) -> None:
-        """To the archive's end, or without `disks` to the first one."""
-        for _ in range(MEMBERS_MAX):
-            member = await self._reader.member()
-            if member is None:
-                return await self._reader.drain()
-            name, size = member
-            part = self._part_named(name)
+    async def take_in(self, *, dry_run: bool) -> None:
+        """Read the archive to its end. :raises BlixardError: unless it is complete and intact."""
+        while (member := await self._reader.member()) is not None:
+            path, size = member
+            name = base_name(path)
+            sampled = dry_run and name.endswith(upload.SAMPLE_SUFFIX)
+            part = self._part_named(name.removesuffix(upload.SAMPLE_SUFFIX) if sampled else name)
             if part is None:
                 await self._other(name, size)
+            elif sampled:
+                data = await self._reader.whole(words(name), size, upload.SAMPLE_BYTES_MAX)
+                self._inspect(part, DiskSample.decode(data))
             elif part not in self._machine.disks:
                 await self._state(part, size)
-            elif disks:
+            elif not dry_run:
                 await self._disk(part, size)
+            elif size and not self._sizes and not await self._reader.peek(1):
+                self._due[self._machine.parts.index(part)] = part
+                break  # a dry run may end with the header of its first disk
             else:
-                return None
-        raise refused(f"has more than {MEMBERS_MAX} members")
+                self._inspect(part, await self._sample(part, size))
+        await self._reader.drain()
+        await in_thread(self._checksums.finish)
+        for part in self._due.values():
+            if part not in self._machine.disks:
+                continue
+            if not dry_run or self._sizes:
+                raise refused(f"lacks {words(part.file_name)}, the file of disk {part.label}")
+            if part.backing_file:
+                raise _is_overlay(part)
 
     def root_disk(self) -> StoredImage:
-        """:raises BlixardError: INVALID_ARGUMENT unless all disks have come."""
-        for part in self._due.values():
-            if part in self._machine.disks:
-                raise refused(f"lacks {words(part.file_name)}, the file of disk {part.label}")
-        assert self._root is not None, "it is one of them"
+        """The stored root disk, after a real run's `take_in`."""
+        assert self._root is not None, "take_in refuses an archive without it"
         return self._root
 
+    def root_size_bytes(self) -> int:
+        """The root disk's real size where that is known, else the size in the description."""
+        root = self._machine.disks[0]
+        return self._sizes.get(root) or root.size_bytes
+
+    def warnings(self) -> Iterator[str]:
+        """What the files, not the description, show to be different."""
+        for part in self._machine.disks:
+            if part in self._warnings:
+                yield self._warnings[part]
+            if 0 < (size := self._sizes.get(part, 0)) <= part.size_bytes - MIB:
+                yield (
+                    f"disk {part.label} has the size of its file's content, {format_bytes(size)}, "
+                    f"not {format_bytes(part.size_bytes)} as the description says"
+                )
+
     def _part_named(self, name: str) -> Part | None:
-        base = PurePosixPath(name).name
-        places = [n for n, part in self._due.items() if base in {str(n), part.file_name}]
+        places = [n for n, part in self._due.items() if name in {str(n), *part.file_names}]
         if len(places) > 1:
-            raise refused(f"has {words(base)}, which is the name of {len(places)} files")
-        return self._due.pop(places[0]) if places else None
+            raise refused(f"has {words(name)}, which is the name of {len(places)} files")
+        if not places:
+            if name in self._taken:
+                raise refused(f"has several files named {words(name)}: keep one")
+            return None
+        self._taken.add(name)
+        return self._due.pop(places[0])
+
+    def _content(self, part: Part, size: int) -> AsyncIterator[bytes]:
+        content = self._reader.content(words(part.file_name), size)
+        return self._checksums.verified(part.file_names, _shown(part), content)
 
     async def _other(self, name: str, size: int) -> None:
-        if not name.lower().endswith(".mf"):
-            async for _ in self._reader.content(name, size):
-                pass
+        if name.lower().endswith(".mf"):
+            await self._checksums.read_manifest(self._reader, name, size)
             return
-        self._sums = ovf.sums(await self._reader.whole(name, size, reading.DESCRIPTION_MAX))
-        if len(self._due) < len(self._machine.parts):
-            self.unchecked = (f"{words(name)} came after a disk, which is not checked by it",)
+        content = self._reader.content(words(name), size)
+        async for _ in self._checksums.verified((name,), name, content):
+            pass
+
+    async def _sample(self, part: Part, size: int) -> DiskSample:
+        head = tail = b""
+        async for data in self._content(part, size):
+            head += data[: upload.HEAD_BYTES - len(head)]
+            tail = (tail + data[-upload.TAIL_BYTES :])[-upload.TAIL_BYTES :]
+        return DiskSample(size, head, tail)
+
+    def _inspect(self, part: Part, sample: DiskSample) -> None:
+        if sample.size:
+            self._note(part, sample.head, machine_disks.inspect(part, sample))
+        elif part.backing_file:
+            raise _is_overlay(part)
+        else:  # a placeholder lets a user try a description before the disks have been copied
+            self._sizes[part] = 0
+            self._warnings[part] = f"{_shown(part)} is an empty file, which a real import refuses"
+
+    def _note(self, part: Part, head: bytes, size_bytes: int) -> None:
+        self._sizes[part] = size_bytes
+        if size_bytes and part in self._volumes:
+            self._cargo.note_size(self._volumes[part].volume, size_bytes)
+        if apparent := machine_disks.apparent_format(part, head):
+            self._warnings[part] = (
+                f"disk {part.label} is raw according to the description and is copied byte for "
+                f"byte, although its first bytes look like another format ({apparent})"
+            )
 
     async def _disk(self, part: Part, size: int) -> None:
-        stored = await self._store(part, size)
+        head = await self._reader.peek(min(size, HEADER_BYTES))
+        stored = await machine_disks.store(self._core, part, size, head, self._content(part, size))
+        self._note(part, head, stored.virtual_size_bytes)
         if part is self._machine.disks[0]:
             self._root = stored
             return
         async with self._cargo.volume(self._volumes[part].volume) as fd:
-            await self._write_out(stored, fd, ImageFormat.QCOW2)
+            await machine_disks.write_out(self._core, stored, fd, ImageFormat.QCOW2)
 
     async def _state(self, part: Part, size: int) -> None:
+        too_large = refused(f"has a disk where {part.label} belongs: {words(part.file_name)}")
         if part.format == ImageFormat.RAW:
-            data = await self._reader.whole(words(part.file_name), size, SMALL_MAX)
+            if size > SMALL_MAX:
+                raise too_large
+            data = b"".join([piece async for piece in self._content(part, size)])
         else:
-            stored = await self._store(part, size)
+            content = self._content(part, size)
+            stored = await machine_disks.store(self._core, part, size, b"", content)
             if stored.virtual_size_bytes > SMALL_MAX:
-                raise refused(f"has a disk where {part.label} belongs: {words(part.file_name)}")
+                raise too_large
             async with scratch(self._core) as file:
-                await self._write_out(stored, file.fileno(), ImageFormat.RAW)
+                await machine_disks.write_out(self._core, stored, file.fileno(), ImageFormat.RAW)
                 data = await in_thread(partial(os.pread, file.fileno(), SMALL_MAX, 0))
         state = self._cargo.boot_state
         if part is self._machine.variables:
@@ -144,45 +271,14 @@ class _Files:
         else:
             self._cargo.boot_state = replace(state, tpm=tpm_in(data))
 
-    async def _store(self, part: Part, size: int) -> StoredImage:
-        """Every disk passes through the store, which judges and converts strangers' files."""
-        declared = part.format if part.format in tuple(ImageFormat) else ""
-        with _about(part):
-            upload = await self._core.images.begin(
-                size=size, declared_format=declared, published=Published()
-            )
-            async with upload:
-                async for data in self._checked(part, size):
-                    await upload.write(data)
-                return await upload.commit()
 
-    async def _checked(self, part: Part, size: int) -> AsyncIterator[bytes]:
-        algorithm, expected = self._sums.get(part.file_name, ("", ""))
-        hashed = hashlib.new(algorithm) if algorithm else None
-        async for data in self._reader.content(words(part.file_name), size):
-            if hashed is not None:
-                await in_thread(partial(hashed.update, data))
-            yield data
-        if hashed is not None and hashed.hexdigest() != expected:
-            why = f"it is damaged: its {algorithm.upper()} is not the one in the .mf file"
-            raise invalid("source", why)
-
-    async def _write_out(self, stored: StoredImage, fd: int, to: ImageFormat) -> None:
-        async def always(done: int, total: int) -> bool:
-            return True  # the call's end cancels it
-
-        size, format_ = stored.virtual_size_bytes, stored.format.value
-        async with self._core.images.hold(stored.sha256) as path:
-            await flatten(path, size, fd, proceed=always, format_=format_, own=True, to=to.value)
+def _shown(part: Part) -> str:
+    return f"{words(part.file_name)} ({part.label})"
 
 
-@contextmanager
-def _about(part: Part) -> Iterator[None]:
-    """Name the file in what the store says of it."""
-    try:
-        yield
-    except BlixardError as error:
-        if error.field not in {"source", "format", "size"}:
-            raise
-        message = f"{words(part.file_name)} ({part.label}): {error.message}"
-        raise BlixardError(error.code, message, retry_after=error.retry_after) from error
+def _is_overlay(part: Part) -> BlixardError:
+    return invalid(
+        "",
+        f"{_shown(part)} has the backing file {part.backing_file}; {FLATTEN}, and give that file "
+        f"with --file {part.label}=PATH",
+    )

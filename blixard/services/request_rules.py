@@ -191,6 +191,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         "name": optional(VM_NAME),
         **{name: if_given(SPEC[name]) for name in ("vcpus", "memory_mib", "disk_mib", "hostname")},
         "networks": NETWORKS,
+        "root_disk": line(255),
         "power": _NEW_POWER,
     },
     r.AdoptVmRequest: {

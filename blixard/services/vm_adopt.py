@@ -74,7 +74,7 @@ def adopt_vm(
             return
         domain, machine = await core.adopting().describe(request.domain, leftovers.left(core))
         own = fitting.spec_for(machine, request.spec.name, core.state.macs)
-        spec, volumes = _wished(own, request), [disk.volume for disk in own.disks]
+        spec, volumes = _wished(machine, own, request), [disk.volume for disk in own.disks]
         landing = Landing(ctx, spec, request.power, volumes=volumes)
         vm: Vm | None = None
         async with arrivals.importing(), loading(core) as cargo:
@@ -99,12 +99,15 @@ def adopt_vm(
     return handle
 
 
-def _wished(own: VmSpec, request: r.AdoptVmRequest) -> VmSpec:
+def _wished(machine: Machine, own: VmSpec, request: r.AdoptVmRequest) -> VmSpec:
     """The domain's own values, but for what the caller gives; volumes come after its own."""
     given = given_fields(request.spec, request.update_mask)
-    spec = replace(own, **{name: getattr(request.spec, name) for name in given})
+    spec = fitting.overridden(own, {name: getattr(request.spec, name) for name in given})
     disks = own.disks + (request.spec.disks if "disks" in given else ())
-    return replace(spec, disks=disks, nics=fitting.on_networks(spec.nics, request.networks))
+    networks = request.networks
+    if "nics" not in given:
+        networks = fitting.connected_networks(machine, networks)
+    return replace(spec, disks=disks, nics=fitting.on_networks(spec.nics, networks))
 
 
 async def _boot_state(

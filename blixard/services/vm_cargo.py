@@ -60,7 +60,11 @@ class Cargo:
             await in_thread(file.flush)
             header = await in_thread(partial(read_header, Path(f"/proc/self/fd/{file.fd}")))
         assert header is not None, "it is open"
-        self._sizes[name] = max(1, -(-header.size_bytes // MIB))
+        self.note_size(name, header.size_bytes)
+
+    def note_size(self, name: str, size_bytes: int) -> None:
+        """Record a volume's real size, which replaces the size in the description."""
+        self._sizes[name] = max(1, -(-size_bytes // MIB))
 
     def sized(self, spec: VmSpec) -> VmSpec:
         """The spec with the sizes that the volumes have turned out to have."""

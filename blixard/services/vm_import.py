@@ -6,13 +6,16 @@ That is one of ExportVm (blixard.model.vm_archive), or another hypervisor's mach
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from blixard.images.preparing import CONCURRENCY
 from blixard.images.stored import StoredImage
-from blixard.machines import fitting, reading
+from blixard.machines import fitting
 from blixard.model import requests as r
+from blixard.model.errors import invalid
 from blixard.model.image import ImageFormat
 from blixard.model.vm import VmSpec
 from blixard.model.vm_archive import DISKS
@@ -23,6 +26,7 @@ from blixard.services.checks_clone import import_changes
 from blixard.services.core import Core, Request
 from blixard.services.image_imports import fields
 from blixard.services.machine_import import import_machine
+from blixard.services.machine_upload import receive
 from blixard.services.vm_cargo import Cargo, loading
 from blixard.services.vm_landing import Landing, made_by
 
@@ -31,18 +35,22 @@ def import_vm(
     arrivals: Arrivals,
 ) -> Callable[[Request, r.ImportVmRequest], Awaitable[r.VmReply]]:
     """The handler of ImportVm: the call's body is the archive."""
+    unpackers = asyncio.Semaphore(CONCURRENCY)
 
     async def handle(ctx: Request, request: r.ImportVmRequest) -> r.VmReply:
         if (known := ctx.repeated()) is not None:
             return r.VmReply(vm=made_by(ctx.core, known, request.name))
         body = ctx.call.body
         assert body is not None
-        async with arrivals.importing(), loading(ctx.core) as cargo:
-            reader = ArchiveReader(body)
-            if not (await reader.first_name()).lower().endswith(reading.SUFFIXES):
+        async with (
+            arrivals.importing(),
+            loading(ctx.core) as cargo,
+            receive(ctx.core, body, unpackers) as (reader, description),
+        ):
+            if description is None:
                 return await _import_archive(ctx, request, reader, cargo)
             await arrivals.forgotten()  # what passes through the store has no record in the end
-            return await import_machine(ctx, request, reader, cargo)
+            return await import_machine(ctx, request, description, reader, cargo)
 
     return handle
 
@@ -52,6 +60,8 @@ async def _import_archive(
 ) -> r.VmReply:
     """The whole VM: the archive's, but for what the caller gives and what is one VM's alone."""
     manifest = await reader.head()
+    if request.root_disk:
+        raise invalid("root_disk", "an archive of vm export has only one disk: leave it out")
     spec = _named(manifest.spec, request.name or manifest.spec.name)
     spec = replace(spec, nics=fitting.on_networks(nics.anew(spec.nics), request.networks))
     spec = replace(spec, **import_changes(request))

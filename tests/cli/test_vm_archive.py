@@ -69,6 +69,17 @@ async def test_import_sends_the_file(run: Run, cluster: MemoryCluster, tmp_path:
     )
 
 
+async def test_import_names_the_root_disk(run: Run, cluster: MemoryCluster, tmp_path: Path) -> None:
+    for name in ("a", "b"):
+        (tmp_path / name).write_bytes(CONTENT)
+    conf = tmp_path / "7.conf"
+    conf.write_text("name: two\nsata0: local:a\nsata1: local:b\n")
+    assert (await run("vm", "import", str(conf), "--root-disk", "sata1")).code == 0
+    assert cluster.calls[0].request == r.ImportVmRequest(power=Power.STOPPED, root_disk="sata1")
+    ran = await run("vm", "import", str(conf), "--root-disk", "sata2")
+    assert ran.code == 1 and "give one of sata0, sata1" in ran.err
+
+
 async def test_what_cannot_be_sent_is_said_here(
     run: Run, cluster: MemoryCluster, tmp_path: Path
 ) -> None:

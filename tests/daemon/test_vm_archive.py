@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import tarfile
 from pathlib import Path
 
@@ -12,7 +13,9 @@ from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
+from tests.support.archives import packed
 from tests.support.daemon import DaemonProcess
+from tests.support.ovf import disk_item, ovf_text
 
 W = WaitCondition
 
@@ -66,3 +69,20 @@ async def test_a_vm_moves_as_one_file(daemons: Daemons, tmp_path: Path, wire: st
     for daemon in (source, target):
         assert len(list((daemon.data_dir / "vms").iterdir())) == 1, "no scratch file stays"
         assert await asyncio.to_thread(daemon.stop) == 0
+
+
+@pytest.mark.slow
+async def test_an_ova_arrives_over_each_transport(daemons: Daemons, tmp_path: Path) -> None:
+    daemon = daemons()
+    await asyncio.to_thread(daemon.start)
+    description = ovf_text(disk_item("d2", 1), disks=("d2",)).encode()
+    ova = packed(("a.ovf", description), ("d1.img", b"1" * 512), ("d2.img", b"2" * (2 << 20)))
+    for wire, data in (("http", ova), ("grpc", ova), ("grpc", gzip.compress(ova))):
+        (tmp_path / "a.ova").write_bytes(data)
+        async with AsyncClient(endpoint(daemon, wire)) as client:
+            for dry_run in (True, False):
+                name = f"{wire}-{len(data)}"
+                vm = await client.import_vm(
+                    tmp_path / "a.ova", name=name, root_disk="d2", dry_run=dry_run
+                )
+                assert (vm.spec.disk_mib, vm.spec.disks[0].size_mib) == (2, 1)

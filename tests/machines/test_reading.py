@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from blixard.machines import fitting, ovf
+from blixard.machines import fitting
 from blixard.machines.machine import Card, Machine, Part
 from blixard.machines.reading import read
 from blixard.model.boot_state import BootState, tpm_in, variables_in
@@ -219,10 +219,3 @@ def test_only_variables_and_states_that_fit_come_along() -> None:
     assert tpm_in(TPM_STATE) == TPM_STATE
     encrypted = TPM_STATE[:5] + b"\x02" + TPM_STATE[6:]
     assert [tpm_in(one) for one in (encrypted, TPM_STATE[:-1], bytes(4096))] == [b""] * 3
-
-
-def test_sums_of_vmware_and_virtualbox() -> None:
-    sums = ovf.sums(b"SHA256(a b.vmdk)= AB12\r\n\r\nSHA1 (c.vmdk) = cd34\n")
-    assert sums == {"a b.vmdk": ("sha256", "ab12"), "c.vmdk": ("sha1", "cd34")}
-    with pytest.raises(BlixardError, match="line 1"):
-        ovf.sums(b"ab12  a.vmdk")

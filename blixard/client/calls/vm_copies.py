@@ -94,6 +94,7 @@ class VmCopyCalls(Calls):
         directories: Sequence[str | os.PathLike[str]] = (),
         files: Mapping[str, str | os.PathLike[str]] | None = None,
         dry_run: bool = False,
+        root_disk: str = "",
     ) -> Vm:
         """Create a VM from a local file; what is given replaces what that says.
 
@@ -101,9 +102,11 @@ class VmCopyCalls(Calls):
         Proxmox or a libvirt domain's XML. A description's files lie beside it or in `directories`,
         or `files` names them by their labels. `networks` are those of its cards: one for each, or
         one for all. What differs from the machine comes as warnings; with `dry_run` nothing is
-        made, and the VM is as it would be.
+        made, and the VM is as it would be. `root_disk` is the label or file name of the disk that
+        becomes the root disk; by default that is the disk that the machine boots from.
 
-        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read.
+        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read;
+            FAILED_PRECONDITION where a disk is in use.
         """
         from blixard.client.machine_body import body_of  # noqa: PLC0415 - XML slows every start
 
@@ -113,6 +116,7 @@ class VmCopyCalls(Calls):
             files={label: Path(one) for label, one in (files or {}).items()},
             dry_run=dry_run,
             progress=progress,
+            root_disk=root_disk,
         )
         request = r.ImportVmRequest(
             name=name,
@@ -124,6 +128,7 @@ class VmCopyCalls(Calls):
             tenant=tenant,
             networks=tuple(networks),
             dry_run=dry_run,
+            root_disk=root_disk,
         )
         return vm_of(await self._send(request, r.VmReply, body))
 

@@ -16,6 +16,7 @@ import signal
 import sys
 
 from blixard.images.forms import Form
+from blixard.images.unpacker.repacking import write_tar
 from blixard.images.unpacker.searching import Search
 from blixard.model.errors import BlixardError
 from blixard.sidecar.confinement import confine
@@ -34,8 +35,12 @@ def main() -> None:
     try:
         with os.fdopen(job["source"], "rb") as source:
             source.seek(0)
-            found = search.through(source, Form(job["form"]))
-        answer = {"layers": found.layers, "place": found.place}
+            if job.get("as_tar"):
+                write_tar(source, Form(job["form"]), job["target"], job["limit"])
+                answer = {"layers": [job["form"]]}
+            else:
+                found = search.through(source, Form(job["form"]))
+                answer = {"layers": found.layers, "place": found.place}
     except BlixardError as error:
         answer = {"refusal": error.message}
     except OSError as error:

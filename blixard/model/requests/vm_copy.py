@@ -44,7 +44,8 @@ class ImportVmRequest(Value, frozen=True):
 
     `networks` are those of its cards: one for each, or one for all. `dry_run` makes nothing, and
     needs the archive only up to its first disk. What differs from another hypervisor's machine is
-    in the reply's warnings.
+    in the reply's warnings. `root_disk` is the label or file name of the machine's disk that
+    becomes the root disk; empty: the disk that the machine boots from.
     """
 
     name: str = ""
@@ -56,6 +57,7 @@ class ImportVmRequest(Value, frozen=True):
     tenant: str = ""
     networks: tuple[str, ...] = ()
     dry_run: bool = False
+    root_disk: str = ""
 
 
 class ListForeignDomainsRequest(Value, frozen=True):

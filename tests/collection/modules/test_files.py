@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import gzip
 import os
 import subprocess
 from functools import partial
@@ -12,6 +13,8 @@ from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, li
 from ansible_collections.blixard.core.tests.unit.values import image
 from blixard.state.backup import unpack
 from tests.collection.modules.conftest import SMALL, Task, names, result_of
+from tests.support.archives import packed
+from tests.support.ovf import disk_item, ovf_text
 
 
 def test_a_vm_goes_into_an_archive_and_comes_out(task: Task, tmp_path: Path) -> None:
@@ -44,6 +47,15 @@ def test_a_vm_goes_into_an_archive_and_comes_out(task: Task, tmp_path: Path) -> 
     archive.write_text("<html>")
     task("vm_import", fails=True, name="c", path=str(archive))
     assert export()["changed"], "and so is some other file"
+
+
+def test_an_ova_is_imported_with_another_root_disk(task: Task, tmp_path: Path) -> None:
+    ova = tmp_path / "two.ova"
+    disks = (("d1.img", b"one".ljust(1 << 20)), ("d2.img", b"two".ljust(2 << 20)))
+    description = ovf_text(disk_item("d2", 1), disks=("d2",)).encode()
+    ova.write_bytes(gzip.compress(packed(("two.ovf", description), *disks)))
+    made = task("vm_import", name="two", path=str(ova), root_disk="d2")["vm"]["spec"]
+    assert (made["disk_mib"], [disk["size_mib"] for disk in made["disks"]]) == (2, [1])
 
 
 def test_an_image_is_written_with_its_holes(task: Task, tmp_path: Path) -> None:

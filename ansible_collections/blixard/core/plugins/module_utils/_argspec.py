@@ -402,7 +402,10 @@ VM_EXPORT = {"argument_spec": _with_connection(name={"type": "str", "required": 
 
 VM_IMPORT = {
     "argument_spec": _with_connection(
-        name={"type": "str", "required": True}, path={"type": "path", "required": True}, **_ARRIVING
+        name={"type": "str", "required": True},
+        path={"type": "path", "required": True},
+        root_disk={"type": "str"},
+        **_ARRIVING,
     )
 }
 

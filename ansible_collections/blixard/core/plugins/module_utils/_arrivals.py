@@ -22,6 +22,8 @@ SILENCE_SECONDS = 300.0
 def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
     """Make a VM of the archive at `path`, unless one has the name."""
     request = dict(_sizes(params), name=params["name"], **_beginning(params))
+    if params["root_disk"]:  # older nodes lack it
+        request["root_disk"] = params["root_disk"]
 
     def make() -> dict:
         size = file_size(params["path"])

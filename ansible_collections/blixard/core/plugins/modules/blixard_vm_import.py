@@ -16,6 +16,7 @@ description:
   - Its disk becomes an image of the cluster. Its network cards get new MAC addresses.
   - The archive may be an OVA too. Then further disks become volumes, cards keep MAC addresses that no VM has, and what
     differs from the machine comes as warnings.
+  - The archive may be compressed with gzip, xz, zstd or bzip2, or be a zip archive.
 options:
   name:
     description: Name of the new VM.
@@ -25,6 +26,11 @@ options:
     description: The archive, on the machine where the call is made, see O(transport).
     type: path
     required: true
+  root_disk:
+    description:
+      - The disk of an OVA that becomes the root disk, given by its ID in the OVF or by its file name.
+      - By default that is the disk that the machine boots from.
+    type: str
 attributes:
   check_mode:
     support: partial

@@ -1,0 +1,82 @@
+"""Turns a compressed tar archive or a zip archive into a plain tar archive. Blocking."""
+
+from __future__ import annotations
+
+import errno
+import lzma
+import os
+import zipfile
+import zlib
+from collections.abc import Iterator
+from functools import partial
+from typing import IO
+
+from blixard.images.forms import Form
+from blixard.images.holes import data_runs, write_all
+from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed
+from blixard.machines.tar_headers import first_name
+from blixard.model import vm_archive
+from blixard.model.errors import invalid
+
+_BY_HAND = "unpack it, and import the .ova or .ovf file that is in it"
+
+
+def write_tar(source: IO[bytes], form: Form, target: int, limit: int) -> None:
+    """Write the archive into the empty file `target`, with holes for zeros.
+
+    Content that turns out not to be a tar archive ends after its first bytes. Those are enough
+    for the caller to say what the content is.
+
+    :raises BlixardError: INVALID_ARGUMENT where the source is damaged.
+    :raises OSError: from the files; EFBIG past `limit` bytes.
+    """
+    pieces = _from_zip(source) if form is Form.ZIP else decompressed(form, _pieces(source))
+    offset, start = 0, b""
+    for piece in pieces:
+        if offset + len(piece) > limit:
+            raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
+        view = memoryview(piece)
+        for begin, end in data_runs(view):
+            write_all(target, view[begin:end], offset + begin)
+        offset += len(piece)
+        if len(start) < vm_archive.BLOCK_BYTES:
+            start += piece[: vm_archive.BLOCK_BYTES]
+            if len(start) >= vm_archive.BLOCK_BYTES and first_name(start) is None:
+                break
+    os.ftruncate(target, offset)
+
+
+def _from_zip(source: IO[bytes]) -> Iterator[bytes]:
+    try:
+        with zipfile.ZipFile(source) as archive:
+            files = [
+                member
+                for member in archive.infolist()
+                if not member.is_dir() and not member.filename.startswith("__MACOSX/")
+            ]
+            if any(member.flag_bits & 1 for member in files):
+                raise invalid("source", f"the zip archive is encrypted: {_BY_HAND}")
+            ovas = [member for member in files if member.filename.lower().endswith(".ova")]
+            if len(ovas) == 1:
+                with archive.open(ovas[0]) as ova:
+                    yield from _pieces(ova)
+                return
+            for member in files:
+                yield vm_archive.header(member.filename, member.file_size, 0)
+                written = 0
+                with archive.open(member) as file:
+                    for piece in _pieces(file):
+                        written += len(piece)
+                        yield piece
+                if written != member.file_size:
+                    raise damaged(Form.ZIP)
+                yield bytes(vm_archive.padding(written))
+    except NotImplementedError as error:  # Deflate64, which Windows uses for large files
+        message = f"the zip archive uses a compression method that is not supported: {_BY_HAND}"
+        raise invalid("source", message) from error
+    except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError) as error:
+        raise damaged(Form.ZIP) from error
+
+
+def _pieces(file: IO[bytes]) -> Iterator[bytes]:
+    return iter(partial(file.read, PIECE_BYTES), b"")

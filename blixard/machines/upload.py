@@ -1,0 +1,47 @@
+"""The tar archive in which the client sends a description and its files to ImportVm.
+
+``machine.conf``
+    the description, in any of the three formats; always first;
+``machine.mf``
+    the OVF manifest, if there is one;
+``0``, ``1``, ...
+    the files, named by their index in `Machine.parts`;
+``0.sample``, ``1.sample``, ...
+    in a dry run, a `DiskSample` instead of each disk. Older daemons skip these members.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import NamedTuple
+
+from blixard.model.vm_archive import refused
+
+DESCRIPTION, MANIFEST = "machine.conf", "machine.mf"
+SAMPLE_SUFFIX = ".sample"
+
+HEAD_BYTES = 64 << 10
+TAIL_BYTES = 512
+_SIZE = struct.Struct(">Q")
+SAMPLE_BYTES_MAX = _SIZE.size + HEAD_BYTES + TAIL_BYTES
+
+
+class DiskSample(NamedTuple):
+    """A disk file's length and its first and last bytes, where disk formats have their headers."""
+
+    size: int
+    head: bytes
+    tail: bytes
+
+    def encode(self) -> bytes:
+        """The content of a ``.sample`` member."""
+        return _SIZE.pack(self.size) + self.head + self.tail
+
+    @classmethod
+    def decode(cls, data: bytes) -> DiskSample:
+        """The reverse of `encode`. :raises BlixardError: INVALID_ARGUMENT."""
+        size = int.from_bytes(data[: _SIZE.size], "big")
+        head_end = _SIZE.size + min(size, HEAD_BYTES)
+        if len(data) != head_end + min(size, TAIL_BYTES):
+            raise refused("has a disk sample of the wrong length")
+        return cls(size, data[_SIZE.size : head_end], data[head_end:])

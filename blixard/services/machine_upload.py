@@ -1,0 +1,131 @@
+"""Finds out what the body of ImportVm is, and presents it as a plain tar stream.
+
+An archive that begins with its description is read as it arrives. A compressed archive, a zip
+archive and an archive with its description further down are first written to a temporary file.
+Decompression runs in the sandbox, because a small input can make a decoder allocate gigabytes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import NamedTuple
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images import forms
+from blixard.images.forms import Form
+from blixard.images.preparing import unpack_to_tar
+from blixard.machines import reading, tar_headers
+from blixard.machines.machine import words
+from blixard.model import vm_archive
+from blixard.model.errors import BlixardError
+from blixard.model.vm_archive import refused
+from blixard.services.archive_reader import ArchiveReader
+from blixard.services.core import Core
+from blixard.services.spool import Spool, spool
+
+_PREFIX_BYTES = 64 << 10
+"""How far into a stream the first file is looked for: directories and metadata may precede it."""
+_PACKED = forms.COMPRESSED | {Form.ZIP}
+
+
+class Description(NamedTuple):
+    """The member that describes another hypervisor's machine."""
+
+    name: str
+    data: bytes
+
+
+@asynccontextmanager
+async def receive(
+    core: Core, body: AsyncIterator[bytes], unpackers: asyncio.Semaphore
+) -> AsyncIterator[tuple[ArchiveReader, Description | None]]:
+    """A reader of the archive's files, and its description; None for an archive of ExportVm.
+
+    :param unpackers: limits how many archives are unpacked at a time.
+    :raises BlixardError: INVALID_ARGUMENT where the body is neither.
+    """
+    reader = ArchiveReader(body)
+    start = await reader.peek(vm_archive.BLOCK_BYTES)
+    form = _form(start)
+    if form not in _PACKED and _is_export(start):
+        yield reader, None
+    elif form is Form.TAR and _begins_with_description(await reader.peek(_PREFIX_BYTES)):
+        member = await reader.member()
+        assert member is not None, "the prefix has it"
+        name, size = member
+        data = await reader.whole(words(name), size, reading.DESCRIPTION_MAX)
+        yield reader, Description(name, data)
+    else:
+        async with spool(core) as archive:
+            if form is Form.TAR:
+                await archive.fill(reader.unparsed())
+            else:
+                await _unpack(core, reader, form, archive, unpackers)
+            yield ArchiveReader(archive.pieces()), await in_thread(partial(_find, archive))
+
+
+def _form(start: bytes) -> Form:
+    if tar_headers.first_name(start) is not None:
+        return Form.TAR
+    return forms.recognise(start, declared_raw=not start.startswith(b"PK"))
+
+
+def _is_export(start: bytes) -> bool:
+    """Whether the reader of exports gets the body. That reader also reports unknown content.
+
+    :raises BlixardError: INVALID_ARGUMENT for a disk or a description outside an archive.
+    """
+    if (name := tar_headers.first_name(start)) is not None:
+        return name in {vm_archive.SUMS, vm_archive.MANIFEST}
+    form = _form(start)
+    if form in _PACKED:
+        raise refused(f"holds a {form} file, not a tar archive: unpack it, and import the content")
+    if form is not Form.RAW or start[510:512] == b"\x55\xaa":
+        raise refused(f"is no tar archive but a {form} disk: {reading.BARE_DISK_REMEDY}")
+    if b"Envelope" in start or b"<domain" in start:
+        raise refused("is no tar archive but a bare description: pack it with its disks, using tar")
+    return True
+
+
+def _begins_with_description(prefix: bytes) -> bool:
+    def read(offset: int, count: int) -> bytes:
+        return prefix[offset : offset + count]
+
+    with suppress(BlixardError):  # the prefix ends before the first file
+        for name, offset, size in tar_headers.members(read, len(prefix)):
+            if name.lower().endswith(".xml"):  # OVAs also hold XML files that describe no machine
+                return any(tag in read(offset, size) for tag in (b"<domain", b"Envelope"))
+            return name.lower().endswith(reading.SUFFIXES)
+    return False
+
+
+async def _unpack(
+    core: Core, reader: ArchiveReader, form: Form, target: Spool, unpackers: asyncio.Semaphore
+) -> None:
+    async with spool(core) as packed:
+        await packed.fill(reader.unparsed())
+        async with unpackers:
+            with target.errors():
+                look = partial(in_thread, target.check_free_space)
+                await unpack_to_tar(packed.fd, form, target.fd, look)
+
+
+def _find(archive: Spool) -> Description | None:
+    """The description in a complete archive. Blocking."""
+    if _is_export(archive.read(0, vm_archive.BLOCK_BYTES)):
+        return None
+    members = list(tar_headers.members(archive.read, archive.size()))
+    for suffix in reading.SUFFIXES:
+        for name, offset, size in members:
+            if name.lower().endswith(suffix):
+                return Description(
+                    name, archive.read(offset, min(size, reading.DESCRIPTION_MAX + 1))
+                )
+    names = words(", ".join(member.name for member in members)) or "no file"
+    raise refused(
+        f"holds {names}: it has no description of a machine (.ovf, .conf or .xml), and does not "
+        f"begin with {vm_archive.SUMS} as an archive of vm export does"
+    )
