@@ -97,7 +97,9 @@ def differences(envelope: Envelope) -> Iterator[str]:
         elif not is_tpm(item):
             yield from _device_left_out(envelope, item)
     yield from _unused_files(envelope, {resource_id(item) for item in disks})
-    config = _config_keys(envelope.hardware, _READ_CONFIG)
+    config = list(_config_keys(envelope.hardware, _READ_CONFIG))
+    if envelope.config.get("firmware", "bios") not in {"bios", "efi"}:
+        config.append("firmware")
     yield from settings_left_out(
         (*_ENVELOPE.unrecognized(envelope.root), *_SYSTEM.unrecognized(system), *config)
     )

@@ -47,20 +47,22 @@ _LEFT_OUT = {
     "ipconfig": "cloud-init's address in",
 }
 _RECOGNIZED = frozenset({
-    "agent", "arch", "bios", "bootdisk", "cores", "description", "digest", "localtime", "meta",
-    "name", "onboot", "ostype", "parent", "scsihw", "sockets", "tags", "vcpus",
+    "agent", "arch", "bootdisk", "cores", "description", "digest", "meta", "name", "parent",
+    "scsihw", "sockets", "tags", "vcpus",
 })  # fmt: skip
 """Settings that are imported, or that are only Proxmox's bookkeeping."""
-_SAME_HERE = {
-    "acpi": "1",
-    "kvm": "1",
-    "numa": "0",
-    "protection": "0",
-    "serial0": "socket",
-    "tablet": "1",
-    "template": "0",
-}
-"""Settings with the value that every VM has here."""
+_NO = {"0", "no", "off", "false"}
+_VALUES = {
+    "bios": {"ovmf", "seabios"},
+    "ostype": {
+        *_SYSTEMS, "other", "l24", "solaris", "wxp", "w2k", "w2k3", "w2k8", "wvista", "win7", "win8"
+    },
+    "serial0": {"socket"},
+    **dict.fromkeys(("localtime", "onboot"), _YES | _NO),
+    **dict.fromkeys(("acpi", "kvm", "tablet"), _YES),
+    **dict.fromkeys(("numa", "protection", "template"), _NO),
+}  # fmt: skip
+"""Settings with the values that are imported, or that every VM has here."""
 _VOLUME_OPTIONS = ("file", "volume", "format", "size")
 _DISK_OPTIONS = (*_VOLUME_OPTIONS, "media", "ro")
 _CARD_OPTIONS = ("model", "macaddr", "bridge", "tag", "firewall", "link_down")
@@ -131,7 +133,8 @@ def _settings(text: str) -> tuple[Settings, str, list[str]]:
                     "of Proxmox; an OVF or a domain's XML begins with <"
                 )
             key = found[1].lower()
-            if settings.setdefault(key, found[2]) != found[2]:
+            value = found[2].lower() if key in _VALUES else found[2]
+            if settings.setdefault(key, value) != value:
                 raise unreadable(f"line {place} gives {words(key)} a second value: keep one")
     sections = [line.strip("[]") for line in lines if line.startswith("[")]
     return settings, " ".join(notes), sections
@@ -273,7 +276,7 @@ def _unrecognized(settings: Settings) -> Iterator[str]:
         elif not (
             key in _RECOGNIZED
             or key.rstrip("0123456789") in _LEFT_OUT
-            or _SAME_HERE.get(key) == value
+            or value in _VALUES.get(key, ())
         ):
             others.append(key)
     screen = _options(settings.get("vga", ""), "type").get("type", "std")

@@ -203,6 +203,12 @@ def test_current_and_maximum_sizes() -> None:
     assert (spec_of(domain()).max_vcpus, spec_of(domain()).max_memory_mib) == (0, 0)
 
 
+def test_proxmox_keywords_are_read_in_any_case() -> None:
+    assert spec_of(proxmox("bios: OVMF", "ostype: Win11")) == spec_of(
+        proxmox("bios: ovmf", "ostype: win11")
+    )
+
+
 def test_onboot_and_tags() -> None:
     text = proxmox("onboot: 1", "tags: web;eu-1;c++")
     assert spec_of(text).autostart is Autostart.ALWAYS
@@ -219,6 +225,8 @@ def test_onboot_and_tags() -> None:
         (proxmox("net0: virtio,mtu=1400,trunks=1;2,rate=5"), "net0 mtu trunks rate"),
         (proxmox("sata1: local:b,serial=X1,future=1"), "sata1 serial future"),
         (proxmox("boot: order=net0;virtio0"), "network"),
+        (proxmox("bios: coreboot", "ostype: win12", "onboot: later"), "bios ostype onboot"),
+        (ovf_text('<vmw:Config vmw:key="firmware" vmw:value="coreboot"/>'), "firmware"),
         (
             domain(interface(MAC_1, "<vlan><tag id='77'/></vlan><filterref filter='no-spoof'/>")),
             "VLAN 77 no-spoof",
@@ -236,7 +244,7 @@ def test_onboot_and_tags() -> None:
         (ovf_text(system="<StartupSection/>", disks=("spare",)), "StartupSection spare"),
         (virtualbox("<SharedFolders/>"), "VirtualBox SharedFolders"),
     ],
-    ids=range(18),
+    ids=range(20),
 )
 def test_whatever_is_not_imported_is_named(text: str, names: str) -> None:
     said = listed(text)
