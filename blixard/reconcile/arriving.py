@@ -78,13 +78,16 @@ class Arrival:
 
     async def watch(self, one: OperationRecord) -> None:
         """Say that the guest is here whole, if it still has no permit after a while."""
-        if one.arrived is True or not await self._ports.guests.has_arrived(one.vm):
+        guests = self._ports.guests
+        if one.arrived is True or not await guests.has_arrived(one.vm, persist=False):
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(OUTSTANDING_SECONDS):
                 async for _ in self._ports.vms.watch():
                     if self._ports.vms.state().operations.get(one.id) != one:
                         return
+        if not await guests.has_arrived(one.vm, persist=True):
+            return
         message = f"whole on {one.target}, and waits for {one.source} to say that it is gone there"
         await advance(self._ports, one, one.state, message, arrived=True)
 

@@ -158,8 +158,12 @@ class Migrating(Protocol):
         """
         ...
 
-    async def has_arrived(self, uuid: str) -> bool:
-        """Whether a guest that was received is complete, and does not run yet."""
+    async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
+        """Whether a guest that was received is complete, and does not run yet.
+
+        :param persist: also write to disk what so far exists only in the guest's memory: the UEFI
+            variables. That delays the resume, because libvirt recompiles the AppArmor profile.
+        """
         ...
 
     async def why_not_live(self, uuid: str) -> str:

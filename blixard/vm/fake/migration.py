@@ -101,7 +101,7 @@ class FakeMigration(FakeDomains):
         self._enter("recall", check_uuid(uuid))
         return await self._serial.run(uuid, self._recall(uuid))
 
-    async def has_arrived(self, uuid: str) -> bool:
+    async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         self._enter("has_arrived", check_uuid(uuid))
         record = self._records.get(uuid)
         return record is not None and record.reason == ARRIVED

@@ -23,7 +23,7 @@ from blixard.vm.libvirt.apart import over_its_own
 from blixard.vm.libvirt.errors import RETRY_AFTER_SECONDS, translate
 from blixard.vm.libvirt.event_loop import ensure_event_loop
 from blixard.vm.libvirt.line import Line
-from blixard.vm.libvirt.progress import Figures, Limits, Patience, sent
+from blixard.vm.libvirt.progress import Figures, Limits, Patience, Workload, sent
 from blixard.vm.libvirt.threads import CallThreads
 from blixard.vm.migrating import Pace, Sent, Stage
 from blixard.vm.serial import uninterrupted
@@ -81,6 +81,7 @@ class Departure:
         pace: Pace,
         told: Callable[[Sent], None],
         *,
+        workload: Workload,
         at_switch: Callable[[], Coroutine[Any, Any, None]],
         timeout_seconds: float,
     ) -> None:
@@ -89,7 +90,7 @@ class Departure:
         self._beside: asyncio.Task[None] | None = None
         self._uuid = uuid
         self._move = move
-        self._patience = Patience(pace=pace)
+        self._patience = Patience(pace=pace, workload=workload)
         self._limits = Limits(0, 0)
         self._may_begin = asyncio.Event()
         self._told = told
@@ -169,6 +170,7 @@ class Departure:
         if not seen.halted:
             self._patience = self._patience.after(now)
             await self._limit()
+            await self._share_disk_rate()
             if why := self._patience.why_hopeless(now):
                 self._hopeless = why
                 await self.stop()
@@ -190,9 +192,16 @@ class Departure:
         limits = self._patience.limits(self._seen)
         if limits != self._limits and self._moving is not None:
             self._limits = limits
-            _log.info("domain %s moves within %d MiB/s, %d ms", self._uuid, *limits)
+            _log.info("domain %s moves within %d MiB/s, %d ms", self._uuid, *limits[:2])
             change = partial(migration.change_limits, limits=limits)
             await self._ask("limit the move of", change)
+
+    async def _share_disk_rate(self) -> None:
+        """Pass the part of the rate limit that finished disks no longer use to the others."""
+        speed, disks = self._patience.pace.mib_per_second, self._patience.workload.disks
+        if speed and disks > 1 and self._sent.stage is Stage.DISKS:
+            share = partial(migration.share_disk_rate, mib_per_second=speed)
+            await self._ask("limit the disk transfer of", share)
 
     def _outcome(self, moving: asyncio.Future[None]) -> bool:
         try:

@@ -11,6 +11,7 @@ import libvirt
 
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.backend import DomainState
+from blixard.vm.libvirt import migration_limits
 from blixard.vm.libvirt.definitions import definition_xml
 from blixard.vm.libvirt.domain_xml import parsed
 from blixard.vm.libvirt.domains import UNDEFINE_ALONE
@@ -28,14 +29,14 @@ FLAGS = (
     libvirt.VIR_MIGRATE_LIVE
     | libvirt.VIR_MIGRATE_PEER2PEER
     | libvirt.VIR_MIGRATE_NON_SHARED_INC  # the overlay moves, the image below it is there
+    # Guest writes go to both hosts, so no disk backlog is left to send during the downtime.
+    | libvirt.VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES
     | libvirt.VIR_MIGRATE_PAUSED  # the target lets it go on once it may run there, not before
     | libvirt.VIR_MIGRATE_PERSIST_DEST
     | libvirt.VIR_MIGRATE_UNDEFINE_SOURCE
     | libvirt.VIR_MIGRATE_ABORT_ON_ERROR
     | libvirt.VIR_MIGRATE_AUTO_CONVERGE
 )
-UNLIMITED_MIB = (2**63 - 1) >> 20
-"""libvirt's own word for a speed without a limit, in MiB/s."""
 
 _HALTED = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
 _GONE = (libvirt.VIR_DOMAIN_SHUTOFF, libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED)
@@ -65,7 +66,7 @@ def migrate(
         libvirt.VIR_MIGRATE_PARAM_DEST_XML: at_berth(live, berth),
         libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: at_berth(persistent, berth),
     }
-    _limit(domain, limits)
+    migration_limits.apply(domain, limits)
     target = f"qemu+unix:///system?socket={sockets.control}"
     try:
         domain.migrateToURI3(target, parameters, FLAGS)
@@ -84,13 +85,12 @@ def migrate(
 
 def change_limits(connect: Any, /, *, uuid: str, limits: Limits) -> None:
     """Change them for a guest under way; nothing to do where it is gone."""
-    _unless_gone(lambda: _limit(connect.lookupByUUIDString(uuid), limits))
+    _unless_gone(lambda: migration_limits.apply(connect.lookupByUUIDString(uuid), limits))
 
 
-def _limit(domain: Any, limits: Limits) -> None:
-    """What is set before it starts holds for its disks too."""
-    domain.migrateSetMaxSpeed(limits.mib_per_second or UNLIMITED_MIB, 0)
-    domain.migrateSetMaxDowntime(limits.downtime_ms, 0)
+def share_disk_rate(connect: Any, /, *, uuid: str, mib_per_second: int) -> None:
+    """Divide the rate limit among the disks that are still being copied."""
+    _unless_gone(lambda: migration_limits.share(connect.lookupByUUIDString(uuid), mib_per_second))
 
 
 class Look(NamedTuple):
@@ -144,10 +144,10 @@ def recall(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
     return True
 
 
-def has_arrived(connect: Any, /, *, uuid: str, owner: str) -> bool:
+def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> bool:
     """Whether a guest is complete here and does not run. libvirt defines it last.
 
-    One that is has all that it needs to boot here, should its process end.
+    With `persist`, a complete guest gets all that it needs to boot here, should its process end.
     """
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
@@ -157,7 +157,7 @@ def has_arrived(connect: Any, /, *, uuid: str, owner: str) -> bool:
     runs = domain_state(state, reason)[0] is DomainState.RUNNING
     if comes or runs or not found.domain.isPersistent():
         return False
-    if state == libvirt.VIR_DOMAIN_PAUSED:
+    if persist and state == libvirt.VIR_DOMAIN_PAUSED:
         write_variables(found.domain)
     return True
 

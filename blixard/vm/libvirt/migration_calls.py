@@ -15,7 +15,7 @@ from blixard.vm import migration_sockets
 from blixard.vm.backend import Domain
 from blixard.vm.check import check_domain, check_uuid
 from blixard.vm.files import make_directory, supports_direct_io
-from blixard.vm.libvirt import baggage, console_history, domains, migration, tpm_state
+from blixard.vm.libvirt import baggage, console_history, domains, migration, migration_limits, tpm_state
 from blixard.vm.libvirt.address_watch import AddressWatch
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.carrying import Parting
@@ -101,8 +101,9 @@ class MigrationCalls(OfflineCalls):
         check_uuid(uuid)
         return await self._serial.run(uuid, self._recall(uuid), cut=True)
 
-    async def has_arrived(self, uuid: str) -> bool:
-        look = partial(migration.has_arrived, uuid=check_uuid(uuid), owner=self._owner)
+    async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
+        check_uuid(uuid)
+        look = partial(migration.has_arrived, uuid=uuid, owner=self._owner, persist=persist)
         if (reception := self._receptions.get(uuid)) is not None and not reception.whole:
             return False
         return await self._guests.call(f"look for domain {uuid}", look)
@@ -127,12 +128,15 @@ class MigrationCalls(OfflineCalls):
                 return False
         find_log = partial(migration.console_log, uuid=uuid, owner=self._owner)
         log = await self._guests.call(f"look for the log of domain {uuid}", find_log)
+        inspect = partial(migration_limits.workload, uuid=uuid, owner=self._owner)
+        workload = await self._guests.call(f"inspect the disks of domain {uuid}", inspect)
         departure = Departure(
             self._uri,
             uuid,
             partial(migration.migrate, uuid=uuid, owner=self._owner, berth=berth, sockets=sockets),
             pace,
             told,
+            workload=workload,
             at_switch=partial(console_history.send, Path(log), sockets),
             timeout_seconds=self._call_timeout_seconds,
         )

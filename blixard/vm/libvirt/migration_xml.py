@@ -65,6 +65,10 @@ def _move(root: Element, berth: Berth, *, strict: bool = True) -> None:
     files = _Files(mark.get("directory", ""), berth.directory)
     mark.set("directory", berth.directory)
     mark.set("owner", berth.owner)
+    # Each host generates its own labels, and refuses those of a security driver that it lacks.
+    for label in root.findall("seclabel"):
+        if label.get("type", "dynamic") == "dynamic" or label.get("model") == "none":
+            root.remove(label)
     moves = [partial(_move_disk, disk, files, berth) for disk in root.iterfind("devices/disk")]
     moves += [partial(_move_card, mac, card, berth) for mac, card in interfaces(root).items()]
     for move in moves:

@@ -23,16 +23,38 @@ LAST_ROUNDS, LAST_MS = 20, 60_000
 down as far as it does.
 """
 
+QEMU_MAX_DOWNTIME_MS = 2_000_000
+"""QEMU refuses a higher downtime limit."""
 
-DISK_TIMES = 4
-"""A disk that was sent so many times over, and is not in step after LAST_MS, is written as fast."""
+BITMAP_GRANULARITY = 64 * 1024
+"""QEMU counts a dirty bitmap as one pending byte for this many bytes of the disk's virtual size."""
+
+
+class Workload(NamedTuple):
+    """The properties of a guest that determine the limits of its live migration.
+
+    :param disks: the number of disks that QEMU mirrors.
+    :param bitmap_bytes: what QEMU counts as pending for the dirty bitmaps of those disks.
+    :param accepts_rate: whether QEMU can be told which rate to assume for the switchover (8.2 and
+        later). Older versions use the rate of the last 100 ms.
+    """
+
+    disks: int = 1
+    bitmap_bytes: int = 0
+    accepts_rate: bool = False
 
 
 class Limits(NamedTuple):
-    """How fast a guest is sent, 0 for as fast as it goes, and how long it may stand still."""
+    """The limits that QEMU gets.
+
+    :param mib_per_second: the transfer rate; 0 for no limit.
+    :param assumed_bps: the rate in bytes per second from which QEMU computes the downtime; 0 for
+        the measured rate. None where QEMU has no such parameter.
+    """
 
     mib_per_second: int
     downtime_ms: int
+    assumed_bps: int | None = None
 
 
 HELD = Limits(1, 1)
@@ -89,15 +111,17 @@ class Patience(msgspec.Struct, frozen=True, kw_only=True):
 
     :param steps: how often that was doubled.
     :param round: the one through its memory, and `at_ms` the time, of the last step.
-    :param disk_bytes: what there was to send of its disks when that began. What the guest writes
-        meanwhile comes on top.
+    :param peak_bps: the highest rate at which memory was sent.
+    :param busy_ms: the last time at which QEMU had memory to send.
     """
 
     pace: Pace
+    workload: Workload = Workload()
     steps: int = 0
     round: int = 0
     at_ms: int = 0
-    disk_bytes: int = 0
+    peak_bps: int = 0
+    busy_ms: int = 0
 
     @property
     def downtime_ms(self) -> int:
@@ -111,47 +135,66 @@ class Patience(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.downtime_ms) and self.downtime_ms >= self.pace.longest_ms
 
     def limits(self, now: Figures) -> Limits:
-        """What QEMU is told.
+        """The limits for QEMU in the current phase."""
+        measured = 0 if self.workload.accepts_rate else None
+        if not self.downtime_ms and (now.disk_total or now.memory_total):
+            return HELD._replace(assumed_bps=measured)
+        speed = self.pace.mib_per_second
+        if not now.memory_total:
+            # libvirt gives the full limit to each disk, and reads it only once, at the start.
+            per_disk = speed and max(1, speed // self.workload.disks)
+            return Limits(per_disk, self.downtime_ms or HELD.downtime_ms, measured)
+        if not self.workload.bitmap_bytes:
+            return Limits(speed, self.downtime_ms, measured)
+        # QEMU switches when pending bytes < rate * limit. The bitmaps count as pending until the
+        # switchover, although they take almost no time to send, so the limit has to cover them.
+        rate = self._switchover_rate(now)
+        limit_ms = self.downtime_ms + self.workload.bitmap_bytes * 1000 // rate + 1
+        assumed = rate if self.workload.accepts_rate else None
+        return Limits(speed, min(limit_ms, QEMU_MAX_DOWNTIME_MS), assumed)
 
-        The speed at the begin of its disks holds for them to the end, and is not for a moment.
+    def _switchover_rate(self, now: Figures) -> int:
+        """The rate with which QEMU will decide on the switchover, in bytes per second.
+
+        The measured rate drops when little memory is left, and also while empty pages are sent. A
+        limit computed from a low rate would allow a long downtime as soon as the rate recovers.
+        So the low rate is used only when the remaining memory already fits the real limit.
         """
-        if self.downtime_ms:
-            return Limits(self.pace.mib_per_second, self.downtime_ms)
-        begun = now.disk_total or now.memory_total
-        return HELD if begun else Limits(self.pace.mib_per_second, HELD.downtime_ms)
+        converged = now.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
+        rate = now.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps
+        return max(rate, self.workload.bitmap_bytes * 2000 // QEMU_MAX_DOWNTIME_MS, 1)
 
     def at(self, pace: Pace, now: Figures) -> Patience:
-        """With another pace, which it begins anew with."""
-        return Patience(
-            pace=pace,
-            round=now.memory_iteration,
-            at_ms=now.time_elapsed,
-            disk_bytes=self.disk_bytes,
-        )
+        """With another pace. The steps start again."""
+        return replace(self._restarted(now), pace=pace, steps=0)
 
     def after(self, now: Figures) -> Patience:
         """One step on, or the same. Time in which the guest could not switch is no sign."""
         if not (self.pace.downtime_ms and now.memory_total):
-            return replace(
-                self,
-                round=now.memory_iteration,
-                at_ms=now.time_elapsed,
-                disk_bytes=self.disk_bytes or now.disk_total,
-            )
+            return self._restarted(now)
+        updated = replace(
+            self,
+            peak_bps=max(self.peak_bps, now.memory_bps),
+            busy_ms=now.time_elapsed if now.memory_remaining else self.busy_ms,
+        )
         due = now.memory_iteration - self.round >= STEP_ROUNDS
         if self.is_out or not due or now.time_elapsed - self.at_ms < STEP_MS:
-            return self
+            return updated
         return replace(
-            self, steps=self.steps + 1, round=now.memory_iteration, at_ms=now.time_elapsed
+            updated, steps=self.steps + 1, round=now.memory_iteration, at_ms=now.time_elapsed
         )
+
+    def _restarted(self, now: Figures) -> Patience:
+        elapsed = now.time_elapsed
+        return replace(self, round=now.memory_iteration, at_ms=elapsed, busy_ms=elapsed)
 
     def why_hopeless(self, now: Figures) -> str:
         """Why the guest will not get away, in words; '' while it may."""
-        again = now.disk_total > DISK_TIMES * self.disk_bytes > 0
-        if again and not now.memory_total and now.time_elapsed >= LAST_MS:
+        idle_ms = now.time_elapsed - self.busy_ms
+        if self.downtime_ms and now.memory_total and idle_ms >= LAST_MS:
             return (
-                f"it writes to its disks as fast as they are sent: {now.disk_processed / MIB:.0f} "
-                f"MiB so far, of {self.disk_bytes / MIB:.0f} MiB at the beginning"
+                f"all of its memory was sent {idle_ms // 1000} s ago, but QEMU does not switch "
+                "over. Migrate the VM with --offline"
             )
         rounds, ms = now.memory_iteration - self.round, now.time_elapsed - self.at_ms
         if not self.is_out or rounds < LAST_ROUNDS or ms < LAST_MS:

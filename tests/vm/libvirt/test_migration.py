@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from blixard.vm.libvirt import saved
 from blixard.vm.migrating import Pace, Sent, Stage
 from tests.faults.host import LibvirtHost as Namespaces
 from tests.vm.hosts import BASE_BYTES, PATIENCE_SECONDS, READY, qemu_io
+from tests.vm.keeping import blocks, scribble
 from tests.vm.roads import LibvirtRoad, PrivateHost, opened
 
 pytestmark = pytest.mark.libvirt
@@ -152,6 +154,7 @@ async def test_the_variables_of_uefi_come_along(road: LibvirtRoad):
     there = road.there(domain)
     assert await road.send(there)
     moved = VmFiles(Path(there.directory)).nvram
+    assert await road.target.backend.has_arrived(domain.uuid, persist=False)
     assert moved.read_bytes() == template, "they travel in the guest's memory"
     assert await road.target.backend.has_arrived(domain.uuid)
     assert moved.read_bytes() == here.read_bytes(), "its process may end at any time"
@@ -316,3 +319,58 @@ async def test_a_snapshot_with_memory_goes_on_at_the_target(road: LibvirtRoad):
     seen = await road.target.backend.observe(domain.uuid)
     assert seen is not None
     assert (seen.name, seen.changed) == ("renamed", ())
+
+
+async def with_volumes(road: LibvirtRoad, size_bytes: int, *names: str) -> tuple[Domain, Domain]:
+    """A running guest with empty volumes, and the same domain as the target defines it."""
+    here, there = (
+        tuple(Disk(name=name, path=str(host.root / f"{name}.qcow2")) for name in names)
+        for host in (road.source, road.target)
+    )
+    for disk in here:
+        await road.source.backend.create_volume(disk.path, size_bytes)
+    domain = await running(road.source, disks=here)
+    return domain, road.there(domain, disks=there)
+
+
+async def test_a_terabyte_disk_with_checkpoints_migrates_and_stays_incremental(road: LibvirtRoad):
+    domain, there = await with_volumes(road, 2**40, "data")
+    since = {}
+    for chain in ("replica", "backup"):
+        async with road.source.backend.checkpoint(domain.uuid, chain=chain) as reading:
+            since[chain] = reading.checkpoint
+    await scribble(road.source, domain, 2**39, 7, path=domain.disks[0].path)
+    assert await road.send(there, pace=Pace(downtime_ms=50), data=2**40)
+    await road.target.backend.start(domain.uuid)
+    for chain, name in since.items():
+        async with road.target.backend.checkpoint(domain.uuid, chain=chain, since=name) as reading:
+            volume = reading.volumes[there.disks[0].path]
+            assert (volume.incremental, blocks(volume)) == (True, [2**39 // 2**16])
+            assert await volume.read(2**39, 2) == b"\7\7"
+
+
+async def test_the_rate_limit_holds_for_all_disks_together(road: LibvirtRoad):
+    domain, there = await with_volumes(road, 1024 * MIB, "a", "b", "empty")
+    for disk in domain.disks[:2]:
+        await scribble(road.source, domain, 0, 1, 64 * MIB, path=disk.path)
+
+    async def two_disks_share_the_limit() -> bool:
+        command = ("qemu-monitor-command", domain.uuid, "query-block-jobs")
+        jobs = json.loads(await asyncio.to_thread(road.source.virsh, *command))["return"]
+        speeds = [job["speed"] for job in jobs if not job["ready"]]
+        assert sum(speeds) <= 4 * MIB
+        return speeds == [2 * MIB, 2 * MIB]
+
+    sizes = dict.fromkeys(("a", "b", "empty"), 1024 * MIB)
+    copying = asyncio.Event()
+
+    def told(sent: Sent) -> None:
+        if sent.stage is Stage.DISKS:
+            copying.set()
+
+    async with asyncio.TaskGroup() as group:
+        sending = group.create_task(road.send(there, pace=Pace(mib_per_second=4), told=told, **sizes))
+        await copying.wait()
+        await until(two_disks_share_the_limit)
+        assert await road.source.backend.stop_sending(domain.uuid)
+    assert not sending.result()

@@ -126,3 +126,14 @@ def test_what_belongs_to_the_host_stays(device: str, named: str):
     xml = written(everything())
     assert not what_stays(xml)
     assert named in what_stays(xml.replace("</devices>", f"{device}</devices>"))
+
+
+@pytest.mark.parametrize("model", ["apparmor", "selinux", "dac"])
+def test_the_security_labels_of_the_source_stay_behind(model: str):
+    """A target without that security driver would refuse the guest."""
+    domain = everything()
+    label = f"<seclabel type='dynamic' model='{model}' relabel='yes'/>"
+    labelled = written(domain).replace("</domain>", f"{label}</domain>")
+    berth = berth_of(moved(domain))
+    assert at_berth(labelled, berth) == at_berth(written(domain), berth)
+    assert '<seclabel model="dac" relabel="no"' in at_berth(labelled, berth), "the image keeps its"

@@ -9,17 +9,19 @@ from blixard.vm.libvirt.progress import (
     HELD,
     LAST_MS,
     LAST_ROUNDS,
+    QEMU_MAX_DOWNTIME_MS,
     STEP_MS,
     STEP_ROUNDS,
     Figures,
     Limits,
     Patience,
+    Workload,
     figures,
     sent,
 )
 from blixard.vm.migrating import Pace, Sent, Stage
 
-MIB = 2**20
+MIB, GIB = 2**20, 2**30
 # As libvirt 9.0 gave them, without those that nobody asks for.
 STARTING = {"type": 2, "operation": 5, "time_elapsed": 1079}
 DISKS = {
@@ -117,18 +119,67 @@ def test_a_guest_that_must_not_switch_is_held_once_it_is_under_way():
     assert held.after(at(10)).steps == 0, "the time does not count"
 
 
-def test_a_disk_that_is_written_as_fast_as_it_is_sent_is_known():
-    begun = Figures(disk_total=100 * MIB)
-    patience = Patience(pace=Pace()).after(begun)
-    grown = Figures(disk_total=401 * MIB, disk_processed=300 * MIB, time_elapsed=LAST_MS)
-    for now in (patience, patience.after(grown), patience.at(Pace(downtime_ms=0), grown)):
-        assert now.why_hopeless(grown) == (
-            "it writes to its disks as fast as they are sent: 300 MiB so far, of 100 MiB at the "
-            "beginning"
-        )
-    assert not patience.why_hopeless(replace(grown, disk_total=400 * MIB))
-    assert not patience.why_hopeless(replace(grown, time_elapsed=LAST_MS - 1))
-    assert not patience.why_hopeless(replace(grown, memory_total=1)), "they are in step"
+def test_a_large_volume_that_appears_late_is_no_reason_to_give_up():
+    """A mirror job reports a total of 0 until it has scanned its disk."""
+    patience = Patience(pace=Pace()).after(Figures(disk_total=32 * MIB))
+    scanned = Figures(disk_total=500 * GIB, disk_processed=5 * GIB, time_elapsed=10 * LAST_MS)
+    assert not patience.after(scanned).why_hopeless(scanned)
+
+
+def test_the_disks_share_the_rate_limit_and_the_memory_gets_all_of_it():
+    patience = Patience(pace=Pace(mib_per_second=100), workload=Workload(disks=4))
+    speeds = [patience.limits(figures(now)).mib_per_second for now in (STARTING, DISKS, MEMORY)]
+    assert speeds == [25, 25, 100]
+    unlimited = Patience(pace=Pace(), workload=Workload(disks=4))
+    assert unlimited.limits(Figures()).mib_per_second == 0
+
+
+def threshold(workload: Workload, *looks: Figures) -> int:
+    """How many pending bytes QEMU accepts for a switchover after these looks."""
+    patience = Patience(pace=Pace(downtime_ms=50), workload=workload)
+    for now in looks:
+        patience = patience.after(now)
+    limits = patience.limits(looks[-1])
+    assert limits.downtime_ms <= QEMU_MAX_DOWNTIME_MS
+    return (limits.assumed_bps or looks[-1].memory_bps) * limits.downtime_ms // 1000
+
+
+@pytest.mark.parametrize("accepts_rate", [False, True])
+@pytest.mark.parametrize("bitmap_mib", [1, 80, 1024])
+@pytest.mark.parametrize("idle_bps", [2 * MIB, 100 * MIB])
+def test_dirty_bitmaps_do_not_prevent_the_switchover(accepts_rate, bitmap_mib, idle_bps):
+    workload = Workload(bitmap_bytes=bitmap_mib * MIB, accepts_rate=accepts_rate)
+    busy = Figures(memory_total=GIB, memory_remaining=GIB, memory_bps=100 * MIB)
+    idle = Figures(memory_total=GIB, memory_bps=idle_bps)
+    for looks in ([busy], [busy, idle]):
+        memory_bytes = threshold(workload, *looks) - workload.bitmap_bytes
+        assert 0 < memory_bytes <= 100 * MIB * 51 // 1000, "at most 50 ms of memory"
+
+
+@pytest.mark.parametrize("accepts_rate", [False, True])
+def test_empty_pages_do_not_lengthen_the_downtime(accepts_rate):
+    """The measured rate is low while they are sent, and can recover before the next look."""
+    workload = Workload(bitmap_bytes=64 * MIB, accepts_rate=accepts_rate)
+    full = Figures(memory_total=64 * GIB, memory_remaining=60 * GIB, memory_bps=GIB)
+    patience = Patience(pace=Pace(downtime_ms=50), workload=workload).after(full)
+    empty = replace(full, memory_bps=MIB)
+    assert patience.after(empty).limits(empty) == patience.limits(full)
+
+
+def test_a_guest_without_quorum_is_held_whatever_its_bitmaps():
+    workload = Workload(bitmap_bytes=64 * MIB, accepts_rate=True)
+    held = Patience(pace=Pace(downtime_ms=0), workload=workload).limits(figures(MEMORY))
+    assert held == HELD._replace(assumed_bps=0)
+
+
+def test_a_migration_that_does_not_switch_with_nothing_left_to_send_fails():
+    sending = Figures(memory_total=GIB, memory_remaining=1, time_elapsed=10 * LAST_MS)
+    patience = Patience(pace=Pace()).after(sending)
+    assert not patience.why_hopeless(sending)
+    stalled = Figures(memory_total=GIB, time_elapsed=11 * LAST_MS)
+    assert "QEMU does not switch over" in patience.after(stalled).why_hopeless(stalled)
+    held = patience.at(Pace(downtime_ms=0), sending).after(stalled)
+    assert not held.at(Pace(), stalled).why_hopeless(stalled), "it waited for a quorum"
 
 
 def test_it_is_said_why_a_guest_does_not_get_away():
