@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from blixard.config.settings import Settings
@@ -11,10 +12,13 @@ from blixard.vm.backend import Backend
 from blixard.vm.network_table import NetworkTable
 
 
-async def make_backend(settings: Settings, *, owner: str) -> Backend:
+async def make_backend(
+    settings: Settings, *, owner: str, clock_trusted: Callable[[], bool] = lambda: True
+) -> Backend:
     """The backend, not yet open.
 
     :param owner: marks the domains of this node, so that others on the host are left alone.
+    :param clock_trusted: whether guests may get the time from this host's clock.
     :raises BlixardError: FAILED_PRECONDITION where the host lacks what it needs.
     """
     if settings.vm.backend == "fake":
@@ -31,7 +35,11 @@ async def make_backend(settings: Settings, *, owner: str) -> Backend:
         ) from error
     accelerator = await find_accelerator(settings)
     return LibvirtBackend(
-        accelerator, owner=owner, uri=settings.vm.libvirt_uri, networks=networks(settings)
+        accelerator,
+        owner=owner,
+        uri=settings.vm.libvirt_uri,
+        networks=networks(settings),
+        clock_trusted=clock_trusted,
     )
 
 

@@ -208,7 +208,9 @@ class Daemon:
         """The hypervisor may come up after us: wait for it, saying so in /ready."""
         self._node.reason = "looking for an accelerator"
         owner = f"{self._node.state.cluster_id}.{self.settings.node.name}"
-        backend = await make_backend(self.settings, owner=owner)
+        backend = await make_backend(
+            self.settings, owner=owner, clock_trusted=lambda: self._node.clocks.trusted
+        )
         while True:
             try:
                 await backend.open()

@@ -15,6 +15,7 @@ from blixard.model.operation import MigrationWay, OperationRecord, OperationStat
 from blixard.model.record import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
+from blixard.reconcile.domain_names import available_name
 from blixard.reconcile.image_copies import Told
 from blixard.reconcile.image_progress import PROGRESS_SECONDS, said
 from blixard.reconcile.migration_ports import MigrationPorts, Offer, encode
@@ -59,7 +60,8 @@ class Arrival:
             wanted(vms, here, disks, lambda image: self._told(one, image), Priority.MIGRATION)
         )
         self._ports.permits.admit(vm.uuid, one.id)
-        sockets, live = sockets_of(one.name, one.id), one.way is MigrationWay.LIVE
+        domain = replace(domain, name=await available_name(vms.backend, vm))
+        sockets, live = sockets_of(domain.name, one.id), one.way is MigrationWay.LIVE
         self._berth = await self._ports.guests.receive(domain, sizes, sockets, live=live)
         await advance(self._ports, one, OperationState.TRANSFERRING)
 
@@ -72,7 +74,7 @@ class Arrival:
         if berth is None:
             why = f"node {one.target} has to make ready again"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
-        sockets = sockets_of(one.name, one.id)
+        sockets = sockets_of(berth.name, one.id)  # AppArmor matches them by the domain's name
         tunnel = await self._ports.tunnels.admit(one.source, one.id, sockets)
         return encode(Offer(berth=berth, sockets=sockets, tunnel=tunnel))
 

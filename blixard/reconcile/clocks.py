@@ -133,6 +133,14 @@ class Clocks:
         others = [voter for voter in self._voters() if voter != self._here()]
         return view.agreed is not None or all(voter in view.others for voter in others)
 
+    @property
+    def trusted(self) -> bool:
+        """Whether this node's clock may be copied into a guest: no voter is known to contradict it
+        without being outvoted, and enough voters were heard to tell.
+        """
+        own_ms = self.own_ms()
+        return self.certain and all(abs(ms - own_ms) <= TOLERANCE_MS for ms in self.times_ms())
+
     def age_ms(self, known_ms: int) -> int:
         """How old the replicated state is by now, at least.
 

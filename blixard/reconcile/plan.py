@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from blixard.model.base import Value
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import Power, PowerAction, VmState
+from blixard.reconcile.domain_names import substitute_name
 from blixard.reconcile.machine import behind
 from blixard.reconcile.truth import told
 from blixard.vm.backend import DomainState, Observation
@@ -119,8 +120,14 @@ def _rename_due(record: VmRecord, seen: Observation) -> bool:
 
     One that cannot be renamed as things are starts under the name that it has.
     """
-    due = is_off(seen) and seen.name != record.name
-    return due and not seen.keeps_name and not record.kept_snapshots
+    if seen.name == record.name:
+        return False
+    return can_rename(record, seen) and seen.name != substitute_name(record)
+
+
+def can_rename(record: VmRecord, seen: Observation) -> bool:
+    """Whether libvirt allows another name for the domain now."""
+    return is_off(seen) and not seen.keeps_name and not record.kept_snapshots
 
 
 def disk_too_small(record: VmRecord, seen: Observation) -> bool:

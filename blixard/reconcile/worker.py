@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -26,6 +26,7 @@ from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.addresses import due
 from blixard.reconcile.cloning import clone
+from blixard.reconcile.domain_names import substitute_name, with_available_name
 from blixard.reconcile.image_progress import Waiting
 from blixard.reconcile.image_wait import ImageWait
 from blixard.reconcile.permits import UNDER_PERMIT, require_permit
@@ -34,6 +35,7 @@ from blixard.reconcile.plan import (
     Step,
     Stopping,
     booted,
+    can_rename,
     defined,
     disk_too_small,
     disobeyed,
@@ -248,7 +250,7 @@ class Worker:
         elif step is Step.RESTORE:
             await take_files(self._ports, record)
         elif step is Step.RENAME:
-            await backend.rename(self._uuid, record.name)
+            await self._rename(record)
         elif step is Step.DESTROY:
             await backend.destroy(self._uuid)
         elif step in {Step.PAUSE, Step.RESUME}:
@@ -302,11 +304,24 @@ class Worker:
         async with self._wanted(record) as wanted:
             # `virsh undefine --remove-all-storage` removes the disk a moment after `check_disk`.
             overlay = replace(wanted.overlay, must_exist=record.has_copy)
-            await self._ports.backend.define(replace(wanted, overlay=overlay))
+            backend = self._ports.backend
+            await with_available_name(
+                backend,
+                record,
+                lambda name: backend.define(replace(wanted, name=name, overlay=overlay)),
+            )
         if seen is None and record.settled and record.report.state is VmState.FAILED:
             await self._report(record, defined(record))
 
+    async def _rename(self, record: VmRecord) -> None:
+        backend = self._ports.backend
+        await with_available_name(backend, record, partial(backend.rename, self._uuid))
+
     async def _start(self, record: VmRecord, seen: Observation | None) -> None:
+        if seen is not None and seen.name == substitute_name(record) and can_rename(record, seen):
+            # The VM's own name may be free by now. If not, the substitute is good enough.
+            with suppress(BlixardError):
+                await self._ports.backend.rename(self._uuid, record.name)
         offset = await self._mark_boot()
         await self._ports.backend.start(self._uuid)
         now = await self._ports.backend.observe(self._uuid)

@@ -13,10 +13,11 @@ from pathlib import Path
 
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Sandbox
+from blixard.vm import saved_memory
 from blixard.vm.backend import Overlay
 from blixard.vm.files import commit_partial, fsync_path, partial_path
 from blixard.vm.qcow2 import HEADER_READ_BYTES, Qcow2Header, parse_header
-from blixard.vm.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, create_qcow2, resize_qcow2
+from blixard.vm.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, create_qcow2, resize_qcow2, write_qcow2
 
 
 async def ensure_overlay(
@@ -82,6 +83,8 @@ async def grow_overlay(
     Raises RESOURCE_EXHAUSTED when the disk is full, UNAVAILABLE when qemu-img did not finish in
     time or another process uses the image.
     """
+    if commands := await asyncio.to_thread(saved_memory.erase_commands, path):
+        await write_qcow2(path, commands, sandbox=sandbox)
     await resize_qcow2(
         path, size_bytes, program=program, timeout_seconds=timeout_seconds, sandbox=sandbox
     )

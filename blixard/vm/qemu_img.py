@@ -20,6 +20,8 @@ METADATA_BYTES = 1 << 30
 """How far making or enlarging a disk may lengthen its file: by tables, of which the largest has
 256 KiB for a disk of 16 TiB (QEMU, docs/interop/qcow2.txt: the L1 table)."""
 
+_COMMANDS_PER_RUN = 16
+"""Keeps a run of qemu-io within the limits for time and file growth."""
 _MESSAGE_CHARACTERS = 500
 _LOCKED = "Is another process using the image"
 
@@ -70,6 +72,19 @@ async def resize_qcow2(
     async with lent(path, sandbox) as fd:
         words = ("resize", "-q", lone_qcow2(fd), str(size_bytes))
         await run_on(path, fd, words, sandbox, program, timeout_seconds)
+
+
+async def write_qcow2(path: Path, commands: list[str], *, sandbox: Sandbox | None = None) -> None:
+    """Run qemu-io commands that write at most 16 MiB each; no file is opened that its header names.
+
+    :raises BlixardError: as `run_on`, and as `lent`.
+    """
+    sandbox = sandbox or image_sandbox()
+    async with lent(path, sandbox) as fd:
+        for first in range(0, len(commands), _COMMANDS_PER_RUN):
+            batch = commands[first : first + _COMMANDS_PER_RUN]
+            words = (*(f"--cmd={command}" for command in batch), "-t", "writeback", lone_qcow2(fd))
+            await run_on(path, fd, words, sandbox, "qemu-io", TIMEOUT_SECONDS)
 
 
 async def rebase_qcow2(

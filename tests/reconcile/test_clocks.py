@@ -216,3 +216,24 @@ async def test_a_member_that_cannot_be_asked_holds_up_nobody(
     loops.silent = {2}
     await loops.run(lambda: loops.log.leader == 5)
     assert loops.clocks[1].ahead_ms(2) is None
+
+
+@pytest.mark.parametrize(
+    ("ahead_ms", "heard", "trusted"),
+    [
+        ((0,), (), True),
+        ((0, 0, 6 * HOUR), (2, 3), True),
+        ((0, 0, 0), (2,), True),
+        ((6 * HOUR, 0, 0), (2, 3), False),
+        ((6 * HOUR, 0), (2,), False),
+        ((6 * HOUR, 0, 0), (), False),
+    ],
+    ids=["alone", "another is wrong", "one is down", "outvoted", "two disagree", "nobody heard"],
+)
+def test_guests_get_the_time_only_from_a_confirmed_clock(
+    ahead_ms: tuple[int, ...], heard: tuple[int, ...], trusted: bool
+) -> None:
+    times = Times(*ahead_ms)
+    clocks = times.clocks()
+    times.heard(clocks, *heard)
+    assert clocks.trusted is trusted

@@ -10,6 +10,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model.command import ChangeVm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationState
 from blixard.reconcile.migration_ports import decode
@@ -40,6 +41,21 @@ async def test_a_guest_moves_and_nothing_of_it_stays(hosts: Hosts) -> None:
     assert not hosts["n1"].layout.vm(vm.uuid).directory.exists()
     assert await hosts["n1"].seen(vm.uuid) is None
     assert await hosts["n2"].seen(vm.uuid) is DomainState.RUNNING
+
+
+async def test_a_guest_moves_to_a_node_where_a_renamed_vm_has_its_domain_name(hosts: Hosts) -> None:
+    renamed = await hosts.vm("web1", node="n2")
+    hosts.done(
+        ChangeVm(
+            uuid=renamed.uuid, expect_revision=renamed.revision, spec=renamed.spec, new_name="old"
+        )
+    )
+    vm = await hosts.vm("new")
+    hosts.done(ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=vm.spec, new_name="web1"))
+    operation = await hosts.over(hosts.move("web1", "n2"))
+    assert operation.state is OperationState.COMPLETED, operation
+    names = {seen.name for seen in await hosts["n2"].backend.observe_all()}
+    assert names == {"web1", f"web1.{vm.uuid[:8]}"}
 
 
 async def test_both_ends_get_ready_while_the_target_prepares(hosts: Hosts) -> None:

@@ -366,6 +366,31 @@ async def test_a_guest_that_runs_keeps_its_domain_name_until_it_is_off(
     assert node.calls["rename"] == 1
 
 
+async def test_the_old_name_of_a_running_vm_is_free_at_once(node: InProcessNode) -> None:
+    await node.apply(image="tiny", state=STARTED)
+    await node.wait("web1", W.RUNNING)
+    await rename(node, "web1", "old")
+    await node.apply(image="tiny", state=STARTED)
+    await node.wait("web1", W.RUNNING)
+    assert await domain_name(node, "web1") == f"web1.{node.vm('web1').uuid[:8]}"
+    for name in ("old", "web1"):
+        await node.call("VmService/RestartVm", r.RestartVmRequest(name=name))
+        await node.wait(name, W.RUNNING)
+        assert await domain_name(node, name) == name
+
+
+async def test_two_running_vms_swap_their_names(node: InProcessNode) -> None:
+    for name in ("blue", "green"):
+        await node.apply(name, image="tiny", state=STARTED)
+        await node.wait(name, W.RUNNING)
+    for old, new in (("blue", "spare"), ("green", "blue"), ("spare", "green")):
+        await rename(node, old, new)
+    for name in ("blue", "green", "blue"):
+        await node.call("VmService/RestartVm", r.RestartVmRequest(name=name))
+        await node.wait(name, W.RUNNING)
+    assert [await domain_name(node, name) for name in ("blue", "green")] == ["blue", "green"]
+
+
 async def test_a_rename_survives_a_crash_and_a_snapshot(node: InProcessNode) -> None:
     await a_source(node)
     away = BlixardError(Code.UNAVAILABLE, "away")

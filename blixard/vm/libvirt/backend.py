@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -94,6 +94,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         domains. At most 64 letters, digits, dots, underscores or hyphens.
     :param call_timeout_seconds: after which a call to libvirtd counts as unanswered.
     :param networks: what guests can be connected to.
+    :param clock_trusted: whether guests may get the time from this host's clock.
     """
 
     def __init__(
@@ -104,6 +105,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         uri: str = SYSTEM_URI,
         call_timeout_seconds: float = CALL_TIMEOUT_SECONDS,
         networks: NetworkTable = BUILT_IN_ALONE,
+        clock_trusted: Callable[[], bool] = lambda: True,
     ) -> None:
         self._accelerator = accelerator
         self._owner = check_owner(owner)
@@ -141,7 +143,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
             addresses=self._agents.addresses,
             on_change=self._changed,
         )
-        self._clocks = Clocks(self._agents.catch_up)
+        self._clocks = Clocks(self._agents.catch_up, clock_trusted)
         self._networks = networks
         self._addresses = AddressWatch(leases=self._leases, changed=self._changed)
 

@@ -25,10 +25,15 @@ class Clocks:
 
     :param catch_up: sets a guest's clock; returns by how many seconds it was behind. Raises
         BlixardError.
+    :param trusted: whether the host's clock is right. A guest's clock is never set back, so a
+        wrong time would stay in the guest.
     """
 
-    def __init__(self, catch_up: Callable[[str], Awaitable[float]]) -> None:
+    def __init__(
+        self, catch_up: Callable[[str], Awaitable[float]], trusted: Callable[[], bool]
+    ) -> None:
         self._catch_up = catch_up
+        self._trusted = trusted
         self._still: set[str] = set()
         self._bells: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -77,6 +82,12 @@ class Clocks:
     async def _done(self, uuid: str) -> bool:
         """Whether there is nothing more to try until the guest goes on again."""
         self._bells[uuid].clear()
+        if not self._trusted():
+            _log.warning(
+                "the clock of domain %s is not set: other nodes do not confirm this host's time",
+                uuid,
+            )
+            return True
         try:
             behind = await self._catch_up(uuid)
         except BlixardError as error:

@@ -9,7 +9,7 @@ from pathlib import Path
 from blixard.model.errors import BlixardError, Code
 from blixard.vm import bitmap_files, volume_files
 from blixard.vm.check import check_path, check_size, check_uuid
-from blixard.vm.libvirt import domains
+from blixard.vm.libvirt import domains, saved_memory
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.readings import Readings
 from blixard.vm.overlay import grow_overlay
@@ -56,6 +56,7 @@ class DiskCalls:
         if not await self._guests.call(operation, short):
             return
         await self._readings.before_change(uuid, "a disk grows")
+        await saved_memory.erase(self._guests, uuid, self._owner)
         if path := await self._guests.call(operation, grow):
             await grow_overlay(Path(path), size_bytes)
 
@@ -65,6 +66,7 @@ class DiskCalls:
         if uuid:
             try:
                 await self._readings.before_change(uuid, "a disk grows")
+                await saved_memory.erase(self._guests, uuid, self._owner, str(path))
             except BlixardError as error:
                 if error.code is not Code.NOT_FOUND:
                     raise

@@ -15,7 +15,14 @@ from blixard.vm import migration_sockets
 from blixard.vm.backend import Domain
 from blixard.vm.check import check_domain, check_uuid
 from blixard.vm.files import make_directory, supports_direct_io
-from blixard.vm.libvirt import baggage, console_history, domains, migration, migration_limits, tpm_state
+from blixard.vm.libvirt import (
+    baggage,
+    console_history,
+    domains,
+    migration,
+    migration_limits,
+    tpm_state,
+)
 from blixard.vm.libvirt.address_watch import AddressWatch
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.carrying import Parting

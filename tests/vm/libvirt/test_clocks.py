@@ -28,7 +28,8 @@ class Guest:
     def __init__(self, *answers: BlixardError | float) -> None:
         self.answers = list(answers)
         self.asked = asyncio.Queue[None]()
-        self.clocks = Clocks(self.catch_up)
+        self.host_clock_is_right = True
+        self.clocks = Clocks(self.catch_up, lambda: self.host_clock_is_right)
 
     async def catch_up(self, uuid: str) -> float:
         self.asked.put_nowait(None)
@@ -79,6 +80,14 @@ async def test_a_guest_that_boots_is_left_alone_and_one_that_was_halted_is_not()
     await guest.was_asked()
     guest.clocks.went_on(UUID, restored=False)
     await guest.clocks.close()
+    assert guest.asked.empty()
+
+
+async def test_a_host_with_a_wrong_clock_sets_no_guest_clock():
+    guest = Guest(21_600.0)
+    guest.host_clock_is_right = False
+    guest.clocks.went_on(UUID, restored=True)
+    await asyncio.gather(*guest.clocks._tasks.values())
     assert guest.asked.empty()
 
 

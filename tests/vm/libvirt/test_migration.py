@@ -369,7 +369,9 @@ async def test_the_rate_limit_holds_for_all_disks_together(road: LibvirtRoad):
             copying.set()
 
     async with asyncio.TaskGroup() as group:
-        sending = group.create_task(road.send(there, pace=Pace(mib_per_second=4), told=told, **sizes))
+        sending = group.create_task(
+            road.send(there, pace=Pace(mib_per_second=4), told=told, **sizes)
+        )
         await copying.wait()
         await until(two_disks_share_the_limit)
         assert await road.source.backend.stop_sending(domain.uuid)

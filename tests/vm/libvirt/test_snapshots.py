@@ -12,6 +12,8 @@ import msgspec
 import pytest
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import DiskBus
+from blixard.vm import saved_memory
 from blixard.vm.backend import Domain, DomainState
 from tests.vm.hosts import BASE_BYTES, PATIENCE_SECONDS, LibvirtHost, qemu_io, virsh
 
@@ -191,3 +193,31 @@ async def test_a_full_disk_fails_the_snapshot_and_not_the_guest(
     filler.unlink()
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     assert [one.name for one in await host.backend.snapshots(domain.uuid)] == ["s1"]
+
+
+@pytest.mark.parametrize(
+    ("on", "keeps_snapshot", "bus"),
+    [(True, False, DiskBus.VIRTIO), (True, True, DiskBus.SATA), (False, True, DiskBus.VIRTIO)],
+)
+async def test_saved_memory_is_not_readable_in_a_grown_disk(
+    host: LibvirtHost, on: bool, keeps_snapshot: bool, bus: DiskBus
+):
+    domain = host.domain(disk_bus=bus)
+    await host.backend.define(domain)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    await host.backend.snapshot_revert(domain.uuid, "s1")
+    if not keeps_snapshot:
+        await host.backend.snapshot_delete(domain.uuid, "s1")
+    if not on:
+        await host.backend.destroy(domain.uuid)
+    assert saved_memory.erase_commands(Path(domain.overlay.path)), "the revert left it there"
+    await host.backend.grow_disk(domain.uuid, 2**30)
+    await host.backend.destroy(domain.uuid)
+    assert "failed" not in qemu_io(domain.overlay.path, "read -P 0 512M 64M")
+    if keeps_snapshot:
+        await host.backend.snapshot_revert(domain.uuid, "s1")
+        seen = await host.backend.observe(domain.uuid)
+        assert seen is not None
+        assert seen.state is DomainState.RUNNING, "the snapshot has its memory still"

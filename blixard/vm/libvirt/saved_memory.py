@@ -1,0 +1,41 @@
+"""Erases saved memory in a disk of a running guest; see blixard.vm.saved_memory."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from blixard.vm import saved_memory
+from blixard.vm.libvirt.apart import Apart
+from blixard.vm.libvirt.bitmaps import ask_qemu, survey
+from blixard.vm.libvirt.lookup import our_domain
+
+
+async def erase(guests: Apart, uuid: str, owner: str, path: str = "") -> None:
+    """Erase it in a volume, or in the root disk. Does nothing unless the guest has that disk open.
+
+    Each command is a call of its own, because gigabytes would exceed the time limit of one call.
+    """
+    operation = f"erase saved memory in a disk of domain {uuid}"
+    found = await guests.call(operation, partial(survey, uuid=uuid, owner=owner))
+    disk = next((disk for disk in found.disks if disk.path == path or not path), None)
+    if found.boot is None or disk is None or disk.read_only:
+        return
+    commands = await asyncio.to_thread(saved_memory.erase_commands, Path(disk.path))
+    if not commands:
+        return
+    for command in (*commands, "flush"):
+        run = partial(_qemu_io, uuid=uuid, owner=owner, node=disk.node, command=command)
+        await guests.call(operation, run)
+    await asyncio.to_thread(saved_memory.check_erased, Path(disk.path))
+
+
+def _qemu_io(connect: Any, /, *, uuid: str, owner: str, node: str, command: str) -> None:
+    """Only the guest's own device has the permission to write to the disk."""
+    domain = our_domain(connect, uuid, owner)
+    for block in ask_qemu(domain, "query-block"):
+        if block.get("inserted", {}).get("node-name") == node:
+            line = f'qemu-io -d {block["qdev"]} "{command}"'
+            ask_qemu(domain, "human-monitor-command", command_line=line)
