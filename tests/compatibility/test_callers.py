@@ -1,4 +1,4 @@
-"""The command, the Python client and the collection of version 0.5.0 against today's daemon.
+"""The command, the Python client and the collection of released versions against today's daemon.
 
 They run with today's packages beside them: what is judged is what they say on the wires.
 """
@@ -16,7 +16,7 @@ from blixard.client import Client
 from blixard.model.cluster import Role
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.compatibility.test_data import differences
-from tests.compatibility.version import COMMIT, run_with, worked
+from tests.compatibility.version import RELEASES, V0_5, V0_10, run_with, worked, worked_0_10
 from tests.conftest import Daemons
 from tests.support.daemon import ROOT, DaemonProcess
 from tests.support.hasty import HASTY
@@ -52,14 +52,65 @@ CLEAN = """
     - {name: Volume, blixard.core.blixard_volume: {name: data, state: absent}}
     - {name: Image, blixard.core.blixard_image: {name: disk, version: "1", state: absent}}
 """
+BACKUP_PLAY = """
+- hosts: localhost
+  gather_facts: false
+  tasks:
+    - {name: Backup, blixard.core.blixard_backup: {name: web, max_age: 1d}}
+    - {name: List, blixard.core.blixard_backup_info: {name: web}, register: listed}
+    - {name: Judge, ansible.builtin.assert: {that: "listed.backups | length > 0"}}
+    - {name: Quota, blixard.core.blixard_quota: {tenant: acme}}
+"""
 
 
-@pytest.fixture(scope="module")
-def earlier(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The package and the collection of that version."""
-    return program_of(
-        COMMIT, tmp_path_factory.mktemp("earlier") / "0.5.0", "blixard", "ansible_collections"
+@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.version)
+def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The package and the collection of a released version."""
+    directory = tmp_path_factory.mktemp("earlier") / request.param.version
+    return program_of(request.param.commit, directory, "blixard", "ansible_collections")
+
+
+def play(earlier: Path, daemon: DaemonProcess, directory: Path, book: str) -> str:
+    """Run a playbook with that version's collection; the line of the recap."""
+    path = directory / "play.yml"
+    path.write_text(book)
+    told = run_with(
+        earlier,
+        str(Path(sys.executable).with_name("ansible-playbook")),
+        *("-e", f"disk={directory / 'disk.raw'}", str(path)),
+        ANSIBLE_COLLECTIONS_PATH=str(earlier),
+        ANSIBLE_HOME=str(directory / "ansible"),
+        ANSIBLE_NOCOLOR="1",
+        BLIXARD_ENDPOINT=daemon.endpoint,
     )
+    return " ".join(told.rstrip().splitlines()[-1].split())
+
+
+def test_backups_by_the_client_command_and_collection_of_0_10(
+    daemons: Daemons, tmp_path: Path
+) -> None:
+    earlier = program_of(V0_10.commit, tmp_path / "earlier", "blixard", "ansible_collections")
+    (tmp_path / "nas").mkdir()
+    daemon = daemons(settings={"backup.stores": f"nas={tmp_path}/nas"})
+    daemon.start()
+    worked(earlier, "fill", daemon.endpoint, str(tmp_path))
+    worked_0_10(earlier, "back-up", daemon.endpoint, str(daemon.data_dir))
+    worked_0_10(earlier, "restore", daemon.endpoint)
+    seen, today = (
+        json.loads(worked_0_10(program, "look", daemon.endpoint)) for program in (earlier, ROOT)
+    )
+    assert [backup["name"] for backup in seen["backups"]] == ["web", "web", "off"]
+    assert list(differences(seen, today)) == []
+    for words, expected in (
+        ("vm backup list", "web"),
+        ("vm backup stores", "nas"),
+        ("vm backup schedule list", "weekly"),
+        ("vm backup restore off --name copy", "copy"),
+        ("node list", "n1"),
+    ):
+        command = ("-m", "blixard.cli", *words.split())
+        assert expected in run_with(earlier, *command, BLIXARD_ENDPOINT=daemon.endpoint)
+    assert "changed=0 unreachable=0 failed=0" in play(earlier, daemon, tmp_path, BACKUP_PLAY)
 
 
 def test_the_python_client(earlier: Path, daemon: DaemonProcess, tmp_path: Path) -> None:
@@ -72,9 +123,9 @@ def test_the_python_client(earlier: Path, daemon: DaemonProcess, tmp_path: Path)
     assert list(differences(seen, today)) == []
 
 
-def test_quiet_streams_gzip_and_newer_statuses(
-    earlier: Path, daemons: Daemons, tmp_path: Path
-) -> None:
+def test_quiet_streams_gzip_and_newer_statuses(daemons: Daemons, tmp_path: Path) -> None:
+    """Version 0.5.0 predates all three."""
+    earlier = program_of(V0_5.commit, tmp_path / "earlier", "blixard", "ansible_collections")
     limits = {"limits.calls_per_second": "5", "limits.calls_at_once": "1"}
     daemon = daemons(settings={**limits, "transport.http.max_body_size": "8192"}, prelude=HASTY)
     daemon.start()
@@ -116,25 +167,6 @@ def test_the_command(earlier: Path, daemon: DaemonProcess, tmp_path: Path) -> No
 
 
 def test_the_collection(earlier: Path, daemon: DaemonProcess, tmp_path: Path) -> None:
-    disk = tmp_path / "disk.raw"
-    disk.write_bytes(b"boot" * 2**14)
-
-    def play(book: str) -> str:
-        """The line of the recap."""
-        path = tmp_path / "play.yml"
-        path.write_text(book)
-        command = Path(sys.executable).with_name("ansible-playbook")
-        told = run_with(
-            earlier,
-            str(command),
-            *("-e", f"disk={disk}", str(path)),
-            ANSIBLE_COLLECTIONS_PATH=str(earlier),
-            ANSIBLE_HOME=str(tmp_path / "ansible"),
-            ANSIBLE_NOCOLOR="1",
-            BLIXARD_ENDPOINT=daemon.endpoint,
-        )
-        return " ".join(told.rstrip().splitlines()[-1].split())
-
-    assert "changed=3 unreachable=0 failed=0" in play(PLAY)
-    assert "changed=0 unreachable=0 failed=0" in play(PLAY)
-    assert "changed=5 unreachable=0 failed=0" in play(CLEAN)
+    (tmp_path / "disk.raw").write_bytes(b"boot" * 2**14)
+    for book, changed in ((PLAY, 3), (PLAY, 0), (CLEAN, 5)):
+        assert f"changed={changed} unreachable=0 failed=0" in play(earlier, daemon, tmp_path, book)

@@ -1,4 +1,4 @@
-"""Data that version 0.5.0 left, opened whole by today's daemon."""
+"""Data that released versions left, opened whole by today's daemon."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.compatibility.version import DATA, ROOT_MARK, moved, worked
+from tests.compatibility.version import RELEASES, ROOT_MARK, V0_5, Release, moved, worked
 from tests.compatibility.work import USER_DATA
 from tests.conftest import Daemons
 from tests.support.daemon import ROOT, DaemonProcess
@@ -31,21 +31,25 @@ def differences(old: Any, new: Any, place: str = "") -> Iterator[str]:
         yield f"{place}: {old!r} became {new!r}"
 
 
-@pytest.fixture
-def kept(daemons: Daemons) -> DaemonProcess:
-    """A daemon on a copy of the kept data."""
-    daemon = daemons()
-    subprocess.run(["tar", "-xJf", DATA, "-C", daemon.root], check=True)
+def started_on(daemon: DaemonProcess, release: Release) -> DaemonProcess:
+    """The daemon, started on a copy of a release's data."""
+    subprocess.run(["tar", "-xJf", release.data, "-C", daemon.root], check=True)
     moved(daemon.data_dir, ROOT_MARK, str(daemon.root))
+    if (daemon.root / "nas").exists():
+        daemon.settings["backup.stores"] = f"nas={daemon.root}/nas"
     daemon.start()
     return daemon
 
 
-def test_everything_is_there_and_goes_on(kept: DaemonProcess) -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.version)
+def test_everything_is_there_and_goes_on(daemons: Daemons, release: Release) -> None:
+    kept = started_on(daemons(), release)
     before = json.loads((kept.data_dir / "seen.json").read_text())
     after = json.loads(worked(ROOT, "look", kept.endpoint))
     for seen in (before, after):  # those that come with a version are not in the data
         seen["policies"] = [one for one in seen["policies"] if not one["built_in"]]
+        # This entry is no record either: it says that a node which is down was not asked.
+        seen["audit"] = [event for event in seen["audit"] if event["method"] != "unread"]
     assert list(differences(before, after)) == []
 
     token = (kept.data_dir / "token").read_text()
@@ -67,8 +71,9 @@ def test_everything_is_there_and_goes_on(kept: DaemonProcess) -> None:
     assert (kept.root / "base.raw").read_bytes() == b"boot" * 2**14
 
 
-def test_who_makes_more_vms_than_fit_is_only_warned(kept: DaemonProcess) -> None:
+def test_who_makes_more_vms_than_fit_is_only_warned(daemons: Daemons) -> None:
     """As long as nobody has set a limit: nothing was refused for it in 0.5.0."""
+    kept = started_on(daemons(), V0_5)
     heard: list[str] = []
 
     def make(client: Client, number: int) -> None:

@@ -30,12 +30,20 @@ OFTEN, NEVER = 3, 86_400
 class Subject:
     """A VM with a volume and one copy, on a host of `stand`."""
 
-    def __init__(self, stand: Stand, node: str) -> None:
+    def __init__(
+        self,
+        stand: Stand,
+        node: str,
+        *,
+        disk_mib: int = guest.DISK_MIB,
+        volume_mib: int = VOLUME_MIB,
+    ) -> None:
         self.stand = stand
         self.client = stand.whoever
         self.name = f"writes-{random.randbytes(3).hex()}"
         self.uuid = ""
         self._node = node
+        self._disk_mib, self._volume_mib = disk_mib, volume_mib
         self._written_mib = 0
 
     def make(self) -> None:
@@ -44,8 +52,8 @@ class Subject:
             name=self.name,
             image=IMAGE,
             memory_mib=32,
-            disk_mib=guest.DISK_MIB,
-            disks=(DiskSpec(volume=self.name, size_mib=VOLUME_MIB),),
+            disk_mib=self._disk_mib,
+            disks=(DiskSpec(volume=self.name, size_mib=self._volume_mib),),
             protect=Protect(copies=1, every_seconds=NEVER),
         )
         self.uuid = self.client.create_vm(spec, power=Power.RUNNING, on_node=self._node).uuid
