@@ -37,6 +37,7 @@ from blixard.model.requests import (
 )
 from blixard.schema.methods import METHODS, method
 from blixard.security.identity import local
+from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.services.call import Call
 from blixard.services.pipeline import Pipeline
@@ -91,6 +92,11 @@ class MemberListener:
     is another one.
     """
 
+    # Both are read once, in `open`. The engine refuses to name them after it has stopped, and this
+    # listener outlives the engine: a leader needs its connections to hand leadership over.
+    _identity: NodeIdentity
+    _incarnation: int
+
     def __init__(self, settings: Settings, node: Node, switch: Switch) -> None:
         self._settings = settings
         self._node = node
@@ -113,12 +119,13 @@ class MemberListener:
         members = await in_thread(lambda: first_members(Path(self._settings.node.data_dir)))
         self._first = {member.id: member.address for member in members}
         settings, me = self._settings.cluster, self._node.identity
+        self._identity, self._incarnation = me, self._node.engine.identity.incarnation
         self.address = member_address(settings, *filter(None, [self._another()]))
         self._wire = PeerWire(
             me,
             credentials,
             Peers(admits=self._admits, address=self._find, refused=self._refused),
-            incarnation=self._node.engine.identity.incarnation,
+            incarnation=self._incarnation,
             address=self.address,
             on_failure=self._node.on_failure,
         )
@@ -129,7 +136,7 @@ class MemberListener:
             me,
             credentials,
             grpc=self._wire,
-            incarnation=self._node.engine.identity.incarnation,
+            incarnation=self._incarnation,
             address=self.address,
             find=self._wire.addresses.find,
             name=self._name_of,
@@ -164,7 +171,7 @@ class MemberListener:
     ) -> None:
         self._images = ImageSharing(
             self._settings,
-            self._node.identity,
+            self._identity,
             credentials,
             calls.image_lines(),
             state=lambda: self._node.state,
@@ -201,7 +208,7 @@ class MemberListener:
         call = Call(method=_RENEW, request=request, principal=local(), wire="peer")
         refusals = []
         for voter in self._node.state.voters():
-            if voter.id == self._node.identity.number:
+            if voter.id == self._identity.number:
                 continue
             try:
                 reply = await self._calls.peers.unary(
@@ -244,8 +251,8 @@ class MemberListener:
     def admission(self) -> Admission:
         """Decides on members who call over another wire than their own one."""
         return Admission(
-            self._node.identity,
-            incarnation=self._node.engine.identity.incarnation,
+            self._identity,
+            incarnation=self._incarnation,
             admits=self._admits,
             on_refusal=self._refused,
         )
@@ -257,7 +264,7 @@ class MemberListener:
 
     def votes(self) -> bool:
         """Whether this node is to be a voter."""
-        member = self._node.state.member_of(self._node.identity.number)
+        member = self._node.state.member_of(self._identity.number)
         return member is not None and member.role is MemberRole.VOTER
 
     def adopt(self, credentials: NodeCredentials) -> None:
@@ -313,9 +320,7 @@ class MemberListener:
     def _another(self) -> str | None:
         """The host of another member, if there is any."""
         known = {one.id: one.address for one in self._node.state.members.values()} or self._first
-        others = (
-            at for number, at in sorted(known.items()) if number != self._node.identity.number
-        )
+        others = (at for number, at in sorted(known.items()) if number != self._identity.number)
         return next((parse_bind_address(at)[0] for at in others if at), None)
 
     async def _be_found(self, wire: PeerWire) -> None:
@@ -324,7 +329,7 @@ class MemberListener:
         A learner says nothing unless a leader asks, which may look for it where it was. A voter has
         to vote, and so goes there by itself, but not at once.
         """
-        own = self._node.identity.number
+        own = self._identity.number
         with suppress(BlixardError):  # the log is closed: this node is stopping
             while True:
                 if not (self._node.engine.standing().leader and self.votes()):

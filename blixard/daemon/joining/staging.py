@@ -100,6 +100,8 @@ def complete(data: Path) -> bool:
     :raises OSError: to be called again.
     """
     entering = data / _ENTERING
+    if (data / attempt.DIRECTORY / _STAGED / _ALONE).exists():
+        decide(data)  # the request to leave was acknowledged, and the daemon died while stopping
     if not entering.exists():
         attempt.sweep(data)
         return False
