@@ -61,6 +61,7 @@ def command(
             general = ctx.find_root().obj
             if asks:
                 yes = given.pop("yes") or not given.get(asks_with, True)
+                yes = yes or given.get("dry_run", False)
                 confirm(_question(asks, given), yes=yes)
             settings = Settings(**shared).over(general)
             for warning in () if settings.quiet else pairs.warnings(given):

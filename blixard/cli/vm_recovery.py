@@ -14,8 +14,8 @@ from blixard.cli.settling import Patience, Wait, settled, telling
 from blixard.cli.several import raise_for, side_by_side
 from blixard.cli.tables import owned
 from blixard.cli.views import moment
-from blixard.cli.vm_power import Names
 from blixard.model.durations import roughly
+from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import RecoverVmReply
 from blixard.model.sizes import format_bytes
 from blixard.model.vm import VmState, WaitCondition
@@ -32,7 +32,10 @@ def add_to(app: typer.Typer) -> None:
 
 async def recover(
     session: Session,
-    names: Names,
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[NAME]...", help="Names of the VMs.", autocompletion=vm_names),
+    ] = None,
     node: Annotated[
         str,
         typer.Option(
@@ -57,7 +60,13 @@ async def recover(
             autocompletion=node_names,
         ),
     ] = "",
-    force: Annotated[bool, typer.Option("--force", help="Override the VM's placement.")] = False,
+    all_: Annotated[
+        bool, typer.Option("--all", help="Recover all VMs of the node that --from names.")
+    ] = False,
+    force: Annotated[
+        bool,
+        typer.Option("--force", help="Override placement rules, and a cordon of the new node."),
+    ] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only say what would be done, and what is lost.")
     ] = False,
@@ -71,6 +80,14 @@ async def recover(
 
     Example: blixard vm recover web1 --node node3 --host-is-off
     """
+    if bool(names) == all_:
+        raise typer.BadParameter("give names or --all", param_hint="NAME")
+    if all_ and not from_node:
+        raise typer.BadParameter("name the failed node with --from", param_hint="--all")
+    names = names or await _vms_of(session, from_node)
+    if not names:
+        session.result([], f"no VM is on {from_node}: nothing to do")
+        return
 
     async def one(name: str) -> RecoverVmReply:
         reply = await session.client.recover_vm(
@@ -87,7 +104,7 @@ async def recover(
         return RecoverVmReply(vm=vm, recovery=reply.recovery, changed=reply.changed)
 
     under_way = {name: session.about(name) for name in names}
-    if len(under_way) == 1:
+    if len(under_way) == 1 and not all_:
         session.vm = names[0]
         with telling(session, f"recovering {names[0]}", names[0]):
             reply = await one(names[0])
@@ -96,6 +113,14 @@ async def recover(
     done, failed = await side_by_side(under_way, one)
     session.result(list(done.values()), *(_line(one, dry_run=dry_run) for one in done.values()))
     raise_for(failed, names)
+
+
+async def _vms_of(session: Session, node: str) -> list[str]:
+    """The names of a node's VMs. :raises BlixardError: NOT_FOUND for a mistyped node."""
+    vms = await session.client.list_vms(node=node)
+    if not vms and node not in {known.name for known in (await session.client.nodes()).nodes}:
+        raise BlixardError(Code.NOT_FOUND, f"there is no node {node}", field="from_node")
+    return [vm.spec.name for vm in vms if vm.status.state is not VmState.DELETING]
 
 
 def _line(reply: RecoverVmReply, *, dry_run: bool) -> str:

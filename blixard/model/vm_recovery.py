@@ -29,7 +29,7 @@ class RecoveryRecord(Value, frozen=True):
 class VmRecovery(Value, frozen=True):
     """A recovery as callers see it. What the guest wrote after `copy_at_ms` is not in the VM, and
     neither is what `notes` name. `starts`: its guest is to run at the target. `off_since`: the
-    guest has been off since that copy, and so has written nothing more.
+    VM's node confirms that the guest has been off since that copy, and so has written nothing more.
     """
 
     name: str = ""
@@ -100,7 +100,11 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     """Gives a VM, and the permit to run it, to the `node` that has a copy of it.
 
     `host_is_off` is a person's word about the VM's node. Without it, that node has said that the
-    disks are lost, and that no guest runs on them. `forced`: its placement does not count.
+    disks are lost, and that no guest runs on them. `forced`: its placement does not count
+    and, from INTEGRITY_LEVEL on, neither does a cordon of `node`.
+
+    `stays_off` is True if the guest had shut itself down, so that the VM is not started although
+    its desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
     """
 
     uuid: str
@@ -108,6 +112,7 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     node: str
     host_is_off: bool = False
     forced: bool = False
+    stays_off: bool | UnsetType = UNSET
 
 
 class FinishRecovery(Value, frozen=True, tag="finish_recovery"):

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.standby import StandbyRecord
@@ -18,8 +20,20 @@ from blixard.scheduler.placement import Objection
 from blixard.scheduler.platform import why_not_started
 from blixard.state import capacity
 from blixard.state.cluster import ClusterState
+from blixard.state.cordons import why_cordoned
 from blixard.state.silence import why_unknown
-from blixard.state.vm_recoveries import as_recovered, newest, power_there, why_not_recovered
+from blixard.state.vm_recoveries import (
+    as_recovered,
+    has_shut_itself_down,
+    newest,
+    power_there,
+    why_not_recovered,
+)
+
+_STARTED_UNSEEN = (
+    "the guest was off when node {node} last answered, and the replica has all that it wrote until "
+    "then. Later writes are lost only if it was started there since, as by 'vm start --alone'"
+)
 
 
 class Planned(NamedTuple):
@@ -30,20 +44,34 @@ class Planned(NamedTuple):
 
 
 def plan_recovery(
-    state: ClusterState, vm: VmRecord, *, node: str, host_is_off: bool, force: bool
+    state: ClusterState,
+    vm: VmRecord,
+    *,
+    node: str,
+    host_is_off: bool,
+    force: bool,
+    stays_off: bool | None = None,
 ) -> Planned:
     """The recovery of a VM whose host is off, or else has lost its disk.
 
     :param node: whose copy to take; '' for the newest. An older one is taken by name alone.
+    :param stays_off: whether the guest had shut itself down; None: as `state` says. A caller that
+        stops the guest for the failover must find this out first.
     :raises BlixardError: why it cannot be; the field concerned is named.
     """
     if reason := why_not_recovered(state, vm, host_is_off=host_is_off):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
-    copies = _copies(state, vm, node)
-    refusals = []
+    if stays_off is None:
+        stays_off = has_shut_itself_down(state, vm)
+    stays_off = stays_off and state.level >= INTEGRITY_LEVEL
+    copies = _copies(state, vm, node, host_is_off=host_is_off)
+    candidates = []
     for copy in (one for one in copies if one.taken_at_ms == copies[0].taken_at_ms):
-        new = as_recovered(state, vm, copy, power_there(vm))
-        against = list(_objections(state, vm, new))
+        new = as_recovered(state, vm, copy, power_there(vm, stays_off=stays_off))
+        candidates.append((copy, new, list(_objections(state, vm, new))))
+    refusals = []
+    # Among replicas of the same age, force overrides an objection only if each node has one.
+    for copy, new, against in sorted(candidates, key=lambda candidate: bool(candidate[2])):
         if refused := next((one for one in against if one.grave or not force), None):
             refusals.append(refused.reason + ("" if refused.grave else "; force overrides that"))
             continue
@@ -53,10 +81,14 @@ def plan_recovery(
             node=copy.node,
             host_is_off=host_is_off,
             forced=bool(against),
+            stays_off=stays_off or UNSET,
         )
         overridden = (f"overridden: {one.reason}" for one in against)
         notes = (*_notes(state, vm, new, copy), *overridden)
-        off_since = bool(copy.at_rest) and copy.at_rest == vm.rest
+        current = bool(copy.at_rest) and copy.at_rest == vm.rest
+        if current and host_is_off:
+            notes = (*notes, _STARTED_UNSEEN.format(node=vm.node))
+        off_since = current and not host_is_off
         return Planned(body, replace(told(new), notes=notes, off_since=off_since))
     older = ", ".join(one.node for one in copies[len(refusals) :])
     why = "; ".join(refusals) + (f". Other copies, taken by name, are on {older}" if older else "")
@@ -76,14 +108,20 @@ def told(vm: VmRecord) -> VmRecovery:
     )
 
 
-def _copies(state: ClusterState, vm: VmRecord, node: str) -> list[StandbyRecord]:
+def _copies(
+    state: ClusterState, vm: VmRecord, node: str, *, host_is_off: bool
+) -> list[StandbyRecord]:
     """Those that come into question, the best first. :raises BlixardError: where none does."""
     whole = newest(state, vm)
     if node and node not in state.nodes:
         why = f"there is no node {node} (nodes: {', '.join(sorted(state.nodes))})"
         raise BlixardError(Code.NOT_FOUND, why, field="node")
     if not whole:
-        why = f"VM {vm.name} has no whole copy on another node: a backup may bring it back"
+        fenced = " --host-is-off" if host_is_off else ""
+        why = (
+            f"VM {vm.name} has no whole copy on another node. If it has a backup, restore that: "
+            f"blixard vm backup restore {vm.name} --replace{fenced}"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     if found := [one for one in whole if node in {"", one.node}]:
         return found
@@ -96,7 +134,13 @@ def _objections(state: ClusterState, vm: VmRecord, new: VmRecord) -> Iterator[Ob
     """What speaks against the node of `new`. Its disk has room: the files are there."""
     there = state.nodes[new.node]
     general = placement.objections(state, new, new.node)
-    yield from (one for one in general if one.field != placement.ROOM)
+    cordoned = why_cordoned(state, new.node)
+    for objection in general:
+        if objection.reason == cordoned and state.level >= INTEGRITY_LEVEL:
+            # The replica's node may be the only place where the VM can still run.
+            yield Objection(f"node {new.node} is cordoned", "node", grave=False)
+        elif objection.field != placement.ROOM:
+            yield objection
     if why := why_not_started(new, there, state.platforms):
         yield Objection(why, "node")
     for refusal in between(new, state.nodes[vm.node], there, on=False).refusals:

@@ -274,7 +274,7 @@ def _recover(state: ClusterState, body: RecoverVm, called: str) -> Iterator[Acti
     there = replace(of(vm), node=body.node)
     yield from (Action("VmService/RecoverVm", one) for one in (of(vm), there))
     yield Action(NEW_VM, there, implied=True)
-    if vm.power is not Power.STOPPED:
+    if vm.power is not Power.STOPPED and body.stays_off is not True:
         yield Action("VmService/StartVm", there, implied=True)
 
 

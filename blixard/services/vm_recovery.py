@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -20,13 +20,14 @@ from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
 from blixard.scheduler.vm_recovery import Planned, plan_recovery, told
 from blixard.services import views
 from blixard.services.core import Core, Decision, Request
+from blixard.services.fencing import fencing_required, wait_until_silent
+from blixard.services.newer_backups import newer_backup_note, newest_backup
 from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
+from blixard.state.vm_recoveries import has_shut_itself_down
 
 ANSWER_SECONDS = 45.0
 """How long a node has to look at a VM's disks, and to end its guest."""
-SILENCE_SECONDS = 45.0
-"""So long it is waited for the leader to note that a node does not answer."""
 
 _memo = msgspec.msgpack.Decoder(VmRecovery)
 
@@ -55,6 +56,10 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
             field="name",
         )
 
+    # Judged now: a node that answers stops the guest below, and may report that before the commit.
+    stays_off = has_shut_itself_down(core.state, vm) if lost else None
+    backup = await newest_backup(core, vm) if vm.has_copy else None
+
     def plan(state: ClusterState) -> Planned:
         now = state.vms.get(vm.uuid)
         # What was found out, or said, is about that host; and about those disks, if it answers.
@@ -64,9 +69,18 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
         if not lost and not why_unknown(state, now.node):
             raise BlixardError(Code.FAILED_PRECONDITION, f"node {now.node} answers again")
         found = plan_recovery(
-            state, now, node=request.node, host_is_off=not lost, force=request.force
+            state,
+            now,
+            node=request.node,
+            host_is_off=not lost,
+            force=request.force,
+            stays_off=stays_off,
         )
         notes = (*filter(None, [lost]), *found.told.notes)
+        if backup and backup.created_at_ms > found.told.copy_at_ms and not found.told.off_since:
+            notes = (*notes, newer_backup_note(now, backup))
+        if not lost and not request.host_is_off:
+            notes = (*notes, f"node {now.node} does not answer: the failover needs host_is_off")
         return Planned(found.body, replace(found.told, at_ms=core.now_ms(), notes=notes))
 
     planned = plan(core.state)
@@ -117,6 +131,8 @@ def _reply(
 async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | None:
     """Which disk the VM's node says is lost, or ''; None where it is silent, and said to be off.
 
+    A dry run starts no guest, so it needs no such statement.
+
     :raises BlixardError: where neither the node nor a person says anything.
     """
     if not (silent := why_unknown(core.state, vm.node)):
@@ -126,26 +142,10 @@ async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | 
             if error.code is not Code.UNAVAILABLE:
                 raise
             silent = f"node {vm.node} does not say whether it has the disks ({error.message})"
-    if not request.host_is_off:
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"{silent}, and VM {vm.name} may still run there: make sure that the host is off, "
-            "and say so with host_is_off",
-            field="host_is_off",
-        )
-    if not await _comes_about(core, lambda: bool(why_unknown(core.state, vm.node))):
-        why = f"{silent}, but the cluster still hears it: its host is not off"
-        raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")
+    if not request.host_is_off and not request.dry_run:
+        raise fencing_required(silent, vm.name)
+    await wait_until_silent(core, vm.node, silent)
     return None
-
-
-async def _comes_about(core: Core, holds: Callable[[], bool]) -> bool:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(SILENCE_SECONDS):
-            async for _ in core.consensus.watch():
-                if holds():
-                    return True
-    return False
 
 
 async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:

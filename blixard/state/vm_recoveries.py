@@ -17,12 +17,13 @@ from blixard.model.errors import Code
 from blixard.model.operation import OperationState
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
-from blixard.model.vm import Power
+from blixard.model.vm import Power, VmState
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
 from blixard.state import (
     addresses,
     affinity,
     capacity,
+    loads,
     old_disks,
     operations,
     permits,
@@ -49,9 +50,11 @@ def recover(state: ClusterState, command: c.Command, body: RecoverVm) -> Step:
     copy = vm.standby_on(body.node)
     if copy is None or not copy.is_whole or copy.node == vm.node:
         raise Refused(Code.CONFLICT, f"node {body.node} has no whole copy of VM {vm.name}")
-    if reason := why_unknown(state, body.node) or why_cordoned(state, body.node):
+    overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
+    cordoned = "" if overrides_cordon else why_cordoned(state, body.node)
+    if reason := why_unknown(state, body.node) or cordoned:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
-    state = _with_recovered(state, vm, copy, power_there(vm))
+    state = _with_recovered(state, vm, copy, power_there(vm, stays_off=body.stays_off is True))
     if not body.forced:
         affinity.check(state, command, vm, copy.node)
     lacking = capacity.why_no_memory(state, copy.node, state.vms[vm.uuid])
@@ -77,9 +80,18 @@ def why_not_recovered(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -
     return ""
 
 
-def power_there(vm: VmRecord) -> Power:
-    """A VM that was ordered off stays off. Nothing is left of a paused guest to go on with."""
-    return Power.STOPPED if vm.power is Power.STOPPED else Power.RUNNING
+def power_there(vm: VmRecord, *, stays_off: bool = False) -> Power:
+    """The desired state after a failover. A paused guest boots, because its memory is lost."""
+    return Power.STOPPED if stays_off or vm.power is Power.STOPPED else Power.RUNNING
+
+
+def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
+    """Whether a guest is stopped although its last power order, which is complete, was to run.
+
+    A failed VM does not count: the usual cause is the lost disk that a failover replaces.
+    """
+    stopped = vm.report.state is VmState.STOPPED and not loads.is_on(vm, state.operations)
+    return stopped and vm.power is not Power.STOPPED
 
 
 def newest(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:

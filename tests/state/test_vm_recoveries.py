@@ -179,16 +179,62 @@ def test_which_copy_is_taken(state: ClusterState) -> None:
     cordoned = why_not(told(state, c.CordonNode(node="n3")))
     assert cordoned.endswith("Other copies, taken by name, are on n2"), "no data is lost unasked"
     assert why_not(state, node="n1").endswith("look on n3, n2")
-    assert "no whole copy" in why_not(with_vm(state, standbys=(StandbyRecord(node="n2"),)))
+    assert why_not(with_vm(state, standbys=(StandbyRecord(node="n2"),))).endswith(
+        "blixard vm backup restore web1 --replace --host-is-off"
+    )
 
 
 def test_the_copy_of_a_vm_that_has_been_off_since_lacks_nothing(state: ClusterState) -> None:
     assert not planned(state).told.off_since
     off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
     assert not planned(off).told.off_since
-    assert planned(
-        with_vm(off, standbys=(replace(NEWER, at_rest=off.vms[VM].rest),))
-    ).told.off_since
+    current = with_vm(off, standbys=(replace(NEWER, at_rest=off.vms[VM].rest),))
+    assert planned(current, host_is_off=False).told.off_since
+    unseen = planned(current).told
+    assert not unseen.off_since, "a host that is cut off can start the VM without the cluster"
+    assert "vm start --alone" in unseen.notes[-1]
+
+
+@pytest.mark.parametrize(
+    ("observed", "orders", "power"),
+    [
+        (VmState.STOPPED, 1, Power.STOPPED),
+        (VmState.STOPPED, 2, Power.RUNNING),
+        (VmState.FAILED, 1, Power.RUNNING),
+        (VmState.PAUSED, 1, Power.RUNNING),
+    ],
+    ids=["shut itself down", "about to start", "failed", "paused"],
+)
+def test_only_a_stopped_vm_stays_stopped(
+    state: ClusterState, observed: VmState, orders: int, power: Power
+) -> None:
+    report = VmReport(state=observed, power_generation=1)
+    state = with_vm(state, report=report, power_generation=orders)
+    plan = planned(state)
+    assert recovered(state).vms[VM].power is power
+    assert plan.told.starts is (power is Power.RUNNING)
+    judged = {action.method for action in actions(state, plan.body, "VmService/RecoverVm")}
+    assert ("VmService/StartVm" in judged) is plan.told.starts
+
+
+def test_a_cluster_with_older_nodes_gets_a_command_that_they_can_read(state: ClusterState) -> None:
+    off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
+    older = replace(off, level=c.INTEGRITY_LEVEL - 1)
+    assert (planned(older).body.stays_off, planned(older).told.starts) == (UNSET, True)
+    cordoned = replace(told(state, c.CordonNode(node="n3")), level=older.level)
+    assert "blixard node uncordon n3" in why_not(cordoned, force=True)
+
+
+def test_force_overrides_a_cordon_of_the_replicas_node(state: ClusterState) -> None:
+    state = told(state, c.CordonNode(node="n3"), SILENT)
+    assert why_not(state).startswith("node n3 is cordoned; force overrides that")
+    body = planned(state, force=True).body
+    assert "is cordoned" in refused(state, replace(body, forced=False)).message
+    vm = told(state, body).vms[VM]
+    assert (vm.node, vm.power) == ("n3", Power.RUNNING)
+    same_age = with_vm(state, standbys=(replace(OLDER, node="n3"), OLDER))
+    same_age = told(same_age, c.UncordonNode(node="n3"), c.CordonNode(node="n2"))
+    assert planned(same_age, force=True).body.node == "n3", "it needs no override"
 
 
 def test_a_node_without_room_is_refused_also_by_the_rule(state: ClusterState) -> None:

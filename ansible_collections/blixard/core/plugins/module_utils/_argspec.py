@@ -463,13 +463,16 @@ OPERATION = {
 
 VM_RECOVER = {
     "argument_spec": _with_connection(
-        name={"type": "str", "required": True},
+        name={"type": "str"},
+        all={"type": "bool"},
         from_node={"type": "str", "required": True},
         node={"type": "str"},
         host_is_off={"type": "bool", "default": False},
         force={"type": "bool", "default": False},
         **_WAITING,
-    )
+    ),
+    "mutually_exclusive": [("name", "all")],
+    "required_one_of": [("name", "all")],
 }
 
 CLUSTER_INFO = {"argument_spec": _with_connection()}

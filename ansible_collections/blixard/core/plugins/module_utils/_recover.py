@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST
+from ansible_collections.blixard.core.plugins.module_utils._text import counted
 from ansible_collections.blixard.core.plugins.module_utils._vm import wait_until
 
 DECISION_SECONDS = 120.0
@@ -15,10 +17,62 @@ DECISION_SECONDS = 120.0
 
 
 def ensure(client, params, check_mode):
-    """Have a VM be off the node that has failed; returns the task's result.
+    """Have one VM, or all VMs, be off the node that has failed; returns the task's result.
 
-    :raises ApiError: with `partial` set to the result so far once the VM has its new node.
+    :raises ApiError: with `partial` set to the result so far once a VM has its new node.
     """
+    if params["all"]:
+        return _recover_all(client, params, check_mode)
+    if not params["name"]:
+        raise ApiError("invalid_argument", "missing: which VMs, by name or all", field="name")
+    result = _recover(client, params, check_mode)
+    try:
+        _wait(client, params, result, check_mode)
+    except ApiError as error:
+        raise error.after(result)
+    return result
+
+
+def _recover_all(client, params, check_mode):
+    """Fails all VMs over before it waits for any, so that they boot in parallel."""
+    node, results, errors = params["from_node"], {}, {}
+    for name in _names_on(client, node):
+        try:
+            results[name] = _recover(client, dict(params, name=name), check_mode)
+        except ApiError as error:
+            errors[name] = error
+    for name, result in results.items():
+        try:
+            _wait(client, dict(params, name=name), result, check_mode)
+        except ApiError as error:
+            errors[name] = error
+    moved = {name: result["recovery"] for name, result in results.items() if result["changed"]}
+    before, after = ({name: how[end] for name, how in moved.items()} for end in ("source", "target"))
+    done = "would be recovered" if check_mode else "recovered"
+    summary = {
+        "changed": bool(moved),
+        "vms": [result["vm"] for result in results.values()],
+        "recoveries": list(moved.values()),
+        "failures": {name: error.for_task() for name, error in errors.items()},
+        "diff": diff("vms of " + node, before, after),
+        "msg": "{0} of {1} {2}".format(counted(len(moved), "VM"), node, done),
+        "warnings": [text for result in results.values() for text in result.get("warnings", ())],
+    }
+    if errors:
+        reasons = "; ".join("{0}: {1}".format(*failure) for failure in summary["failures"].items())
+        code = next(iter(errors.values())).code
+        raise ApiError(code, "{0} not recovered. {1}".format(counted(len(errors), "VM"), reasons)).after(summary)
+    return summary
+
+
+def _names_on(client, node):
+    vms = client.call("VmService/ListVms", {"node": node})["vms"]
+    if not vms and node not in [known["name"] for known in client.call(LIST, {})["nodes"]]:
+        raise ApiError("not_found", "there is no node " + node, field="from_node")
+    return [vm["spec"]["name"] for vm in vms if vm["status"]["state"] != "deleting"]
+
+
+def _recover(client, params, check_mode):
     request = {name: params[name] for name in ("name", "from_node", "host_is_off", "force")}
     request.update(node=params["node"] or "", dry_run=check_mode)
     reply = client.call("VmService/RecoverVm", request, timeout=DECISION_SECONDS)
@@ -33,13 +87,15 @@ def ensure(client, params, check_mode):
     }
     if changed and how["notes"]:
         result["warnings"] = ["{0}: {1}".format(params["name"], note) for note in how["notes"]]
-    under_way = changed or vm["status"]["state"] == "creating"
-    if how and under_way and params["wait"] and not check_mode:
-        try:
-            result["vm"] = wait_until(client, params, "running" if how["starts"] else "stopped")
-        except ApiError as error:
-            raise error.after(result)
     return result
+
+
+def _wait(client, params, result, check_mode):
+    """Updates the VM in `result` once it runs, or is stopped, on its new node."""
+    how = result["recovery"]
+    under_way = result["changed"] or result["vm"]["status"]["state"] == "creating"
+    if how and under_way and params["wait"] and not check_mode:
+        result["vm"] = wait_until(client, params, "running" if how["starts"] else "stopped")
 
 
 def _done(how, check_mode):

@@ -14,12 +14,15 @@ description:
   - Starts a VM on a node that keeps a copy of it, where its own host is off or has lost its disk.
   - What the guest wrote after that copy was taken is not in it. Whatever the old host still has of the disks is kept
     there until somebody deletes it with C(blixard vm old-disk delete).
-  - A VM that was ordered off stays off.
+  - A VM that was stopped stays stopped.
 options:
   name:
-    description: Name of the VM.
+    description: Name of the VM. Either this or O(all) is required.
     type: str
-    required: true
+  all:
+    description: Recover all VMs of O(from_node). A VM that fails stops no other, and fails the task in the end.
+    type: bool
+    version_added: "0.11.0"
   from_node:
     description: The node that has failed. A VM that is on another one is left alone, so the task can be repeated.
     type: str
@@ -31,10 +34,11 @@ options:
     description:
       - Says that the host of O(from_node) is known to be off. If it is not, two copies of the VM run.
       - It is needed where that node does not answer, and not where it answers and has lost the disk.
+      - Check mode warns if it is missing, and does not fail.
     type: bool
     default: false
   force:
-    description: Start it there although its placement says otherwise.
+    description: Override the VM's placement rules, and a cordon of the replica's node.
     type: bool
     default: false
   wait:
@@ -63,28 +67,36 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Find the VMs of the host that has burnt out
-  blixard.core.blixard_vm_info:
-    node: node3
-  register: found
-
-- name: Start each from its newest copy
+- name: Start every VM of a dead host from its newest replica
   blixard.core.blixard_vm_recover:
-    name: "{{ item }}"
+    all: true
     from_node: node3
     host_is_off: true
-  loop: "{{ found.vms | map(attribute='spec.name') }}"
 """
 
 RETURN = r"""
 vm:
   description: The VM, with the keys of RV(blixard.core.blixard_vm#module:vm).
   type: dict
-  returned: success
+  returned: success, with O(name)
+vms:
+  description: The VMs that were recovered, each as in RV(vm).
+  type: list
+  elements: dict
+  returned: with O(all)
+recoveries:
+  description: The failover of each of these VMs, with C(name) and the keys of RV(recovery).
+  type: list
+  elements: dict
+  returned: with O(all)
+failures:
+  description: What went wrong, by the name of each VM that was not recovered.
+  type: dict
+  returned: with O(all)
 recovery:
   description: How the VM came to its node; null where that was no recovery.
   type: dict
-  returned: success
+  returned: success, with O(name)
   contains:
     source:
       description: The node that it was on.
@@ -102,7 +114,7 @@ recovery:
       description: Whether its guest is to run.
       type: bool
     off_since:
-      description: Whether the guest has been off since that copy, so that it lacks nothing.
+      description: Whether the VM's node confirms that the guest has been off since that copy, so that nothing is lost.
       type: bool
     notes:
       description: What else is not in the copy, and what changes. Each is a warning of the task too.
