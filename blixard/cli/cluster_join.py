@@ -82,7 +82,7 @@ async def leave(
     ] = False,
     data_lost: Annotated[
         bool,
-        typer.Option("--data-lost", help="Give up the VMs, volumes and images that it still has."),
+        typer.Option("--data-lost", help="Give up its VMs, volumes, images and replicas."),
     ] = False,
 ) -> None:
     """Have this host begin a cluster of its own, after the others have removed it.

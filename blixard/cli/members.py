@@ -119,7 +119,8 @@ async def remove(
 
     The others do not talk to it from then on. One that still has VMs, volumes, or the only copy of
     an image stays, unless --data-lost says that these are gone. Without it, the refusal says what
-    would be lost, and which VMs would stay since they have a copy.
+    would be lost, and which VMs would stay since they have a copy. A member also stays if it has
+    the only replica of a VM whose own disks are lost or cannot be checked.
     """
     session.member = name
     had = await session.client.list_vms(node=name) if data_lost else ()

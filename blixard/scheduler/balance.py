@@ -18,6 +18,7 @@ from blixard.model.vm import Power
 from blixard.scheduler.moves import choose_target, objections
 from blixard.scheduler.placement import why_elsewhere
 from blixard.scheduler.ranking import wishes
+from blixard.scheduler.replica_warnings import has_replica_on
 from blixard.scheduler.vms import seen_power
 from blixard.state import vm_table
 from blixard.state.capacity import load
@@ -48,10 +49,11 @@ class _Node(NamedTuple):
 
 
 class _Gain(NamedTuple):
-    """A move after which the fuller one of its two nodes is so full; the best comes first: one to
-    the emptiest node, and then one that copies less.
+    """A move after which the fuller one of its two nodes is so full; the best comes first: one that
+    keeps the VM's replicas, one to the emptiest node, and then one that copies less.
     """
 
+    drops_replica: bool
     percent: float
     target: _Node
     disk_bytes: int
@@ -138,7 +140,8 @@ def _best(
         for target in emptiest:
             after = max(fullest.with_more(-mib), target.with_more(mib))
             if after < fullest.percent and target.name not in barred.get(vm.uuid, ()):
-                gains.append(_Gain(after, target, vm.disk_bytes, vm.uuid))
+                drops_replica = has_replica_on(vm, target.name)
+                gains.append(_Gain(drops_replica, after, target, vm.disk_bytes, vm.uuid))
     for gain in sorted(gains):
         vm = state.vms[gain.uuid]
         wished = wishes(state, vm)

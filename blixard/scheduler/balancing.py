@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind
+from blixard.scheduler import replica_warnings
 from blixard.scheduler.balance import plan_balance
 from blixard.scheduler.several import Planned, Terms, bytes_of, operation
 from blixard.state.cluster import ClusterState
@@ -37,4 +38,6 @@ def plan_balancing(state: ClusterState, terms: Terms, most: int = 0) -> Planned:
     ]
     if not steps:
         return Planned(None)
-    return Planned(c.BeginPlan(operation=operation(OperationKind.BALANCE_CLUSTER, steps, terms)))
+    notes = tuple(replica_warnings.on_plan(state, steps))
+    planned = replace(operation(OperationKind.BALANCE_CLUSTER, steps, terms), notes=notes)
+    return Planned(c.BeginPlan(operation=planned), notes)

@@ -10,6 +10,8 @@ from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, Unmovable
 from blixard.model.record import VmRecord
+from blixard.scheduler import replica_warnings
+from blixard.scheduler.replica_warnings import named
 from blixard.scheduler.several import (
     NAMED,
     Planned,
@@ -60,10 +62,11 @@ def plan_drain(
     if why := why_unknown(state, node):
         why = f"{why}: its VMs cannot leave without it"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
-    vms, off = leaving(state, node, all_vms=all_vms), tuple(_of_those_off(state, node, all_vms))
+    vms = leaving(state, node, all_vms=all_vms)
+    remains = (*_of_those_off(state, node, all_vms), *replica_warnings.on_cordon(state, node))
     if not vms:
         there = node in state.cordons
-        return Planned(None if there else c.CordonNode(node=node, reason=reason), off)
+        return Planned(None if there else c.CordonNode(node=node, reason=reason), remains)
     now, steps, stuck = supposed(state, vms, emptied=node), [], []
     for vm in vms:
         now = with_vm_on(now, vm, node)
@@ -76,15 +79,15 @@ def plan_drain(
     if stuck and unmovable is Unmovable.REFUSE:
         raise _refused(node, stuck)
     one = operation(OperationKind.DRAIN_NODE, steps, terms, unmovable)
-    notes = (*off, *_without_one_more(now, node))
+    notes = (*remains, *replica_warnings.on_plan(state, steps), *_without_one_more(now, node))
     one = replace(one, source=node, message=reason, notes=notes)
     return Planned(c.BeginPlan(operation=one), notes)
 
 
 def _about(vm: VmRecord, error: BlixardError) -> str:
     """Why a VM cannot move, with its name: all nodes may have the same reason, without it."""
-    named = f"VM {vm.name} " in f"{error.message} "
-    return error.message if named else f"VM {vm.name}: {error.message}"
+    has_name = f"VM {vm.name} " in f"{error.message} "
+    return error.message if has_name else f"VM {vm.name}: {error.message}"
 
 
 def _refused(node: str, stuck: list[str]) -> BlixardError:
@@ -101,13 +104,6 @@ def _of_those_off(state: ClusterState, node: str, all_vms: bool) -> Iterator[str
     if off and not all_vms:
         stay = "is off, and stays" if len(off) == 1 else "are off, and stay"
         yield f"{named(off)} {stay} there"
-
-
-def named(names: list[str]) -> str:
-    """VMs by their names; of very many the first ones, and how many more."""
-    shown = ", ".join(sorted(names)[:NAMED])
-    more = len(names) - NAMED
-    return f"VM{'s' if len(names) > 1 else ''} {shown}" + (f" and {more} more" if more > 0 else "")
 
 
 def _without_one_more(after: ClusterState, node: str) -> Iterator[str]:

@@ -13,7 +13,7 @@ from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.record import VmRecord
 from blixard.model.taken import taken
 from blixard.model.vm import Power
-from blixard.scheduler import placement
+from blixard.scheduler import placement, replica_warnings
 from blixard.scheduler.disks import check_at_hand
 from blixard.scheduler.emulated import may_lose_writes
 from blixard.scheduler.networks import Verdict, between, taken_at
@@ -82,6 +82,7 @@ def plan_move(state: ClusterState, move: Move) -> c.BeginMigration:
 def _notes(state: ClusterState, vm: VmRecord, target: str, way: MigrationWay) -> Iterator[str]:
     """What follows from the move."""
     yield from _networks(state, vm, target, way).notes
+    yield from replica_warnings.on_migration(vm, target)
     if way is MigrationWay.LIVE and (risk := may_lose_writes(state.nodes[vm.node])):
         yield risk
 

@@ -8,7 +8,7 @@ nothing to be said against it.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import NamedTuple
 
@@ -16,6 +16,7 @@ from blixard.model.placement import PlacementSpec, Strategy
 from blixard.model.record import VmRecord
 from blixard.model.sizes import format_bytes, format_mib
 from blixard.model.taken import taken_of_host
+from blixard.scheduler.replica_warnings import has_replica_on
 from blixard.state import affinity, capacity
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import ScopedState
@@ -27,6 +28,8 @@ FETCHED_GIB = 2
 A_VM = 10
 """What one VM weighs where VMs are to be spread."""
 
+_REPLICA = 5_000
+"""A migration to a replica's node drops that replica. This outweighs memory, but not a wish."""
 _WISH = 10_000
 """A wish weighs more than all that has to do with memory."""
 _UNFIT = 10_000_000
@@ -110,6 +113,7 @@ def _weights(state: ClusterState, vm: VmRecord, nodes: _Nodes, going: Collection
         percent + needed // mib
         for percent, mib in zip(state.fullness.percent, nodes.memory_mib, strict=True)
     ]
+    last_resorts = list(_last_resorts(state, vm, nodes, weights)) if vm.has_copy else ()
     strategy = state.placement_rules.strategy
     if strategy is not Strategy.MOST_FREE:
         left = [most - full for most, full in zip(nodes.most_percent, weights, strict=True)]
@@ -125,9 +129,26 @@ def _weights(state: ClusterState, vm: VmRecord, nodes: _Nodes, going: Collection
     for name, more in (*_held(state, vm), *_against(state, vm, nodes, going)):
         if name in places:
             weights[places[name]] += more
+    for place in last_resorts:
+        weights[place] += _REPLICA
     for place in nodes.silent:
         weights[place] += _UNFIT
     return weights
+
+
+def _last_resorts(
+    state: ClusterState, vm: VmRecord, nodes: _Nodes, percents: Sequence[int]
+) -> Iterator[int]:
+    """The places of the nodes that store a replica of the VM, and of those without capacity for it.
+
+    The latter weigh the same, or a forced migration would overload a node to spare a replica.
+
+    :param percents: how full each node would be with the VM, were all its VMs on.
+    """
+    for place, name in enumerate(nodes.names):
+        may_be_full = percents[place] >= nodes.most_percent[place]
+        if has_replica_on(vm, name) or (may_be_full and capacity.why_no_room(state, name, vm)):
+            yield place
 
 
 def _held(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:

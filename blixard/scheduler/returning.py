@@ -10,6 +10,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, PlannedWay, StepState, Unmovable
 from blixard.model.record import VmRecord
 from blixard.model.requests import Returning
+from blixard.scheduler import replica_warnings
 from blixard.scheduler.several import (
     Planned,
     Terms,
@@ -81,5 +82,6 @@ def plan_return(
     if all(step.way is PlannedWay.LEAVE for step in steps):
         return Planned(c.UncordonNode(node=node) if uncordons else None, tuple(stay))
     one = operation(OperationKind.RETURN_VMS, steps, terms)
-    one = replace(one, target=node, notes=tuple(stay))
-    return Planned(c.BeginPlan(operation=one, uncordon=uncordons), tuple(stay))
+    notes = (*stay, *replica_warnings.on_plan(state, steps))
+    one = replace(one, target=node, notes=notes)
+    return Planned(c.BeginPlan(operation=one, uncordon=uncordons), notes)

@@ -16,6 +16,7 @@ from blixard.security.issuing import Issued
 from blixard.security.node_identity import NodeIdentity
 from blixard.services.audit import record_denied
 from blixard.services.core import Core, Decision, Moves, Request
+from blixard.services.last_copies import check_before_leaving
 from blixard.state import losses
 from blixard.state.cluster import ClusterState
 from blixard.state.results import FUTURE_SLACK_MS
@@ -134,6 +135,8 @@ async def leave_cluster(ctx: Request, request: r.LeaveClusterRequest) -> r.Leave
             f"{core.node} is a member as far as it knows: remove it first, on another one",
             field="removed",
         )
+    if not request.data_lost:
+        check_before_leaving(state, core.node)
     if not request.data_lost and (has := losses.described(state, core.node)):
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"{core.node} still has {has}", field="data_lost"

@@ -14,8 +14,10 @@ from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.reconcile.members import why_undecided
+from blixard.scheduler import replica_warnings
 from blixard.services.core import Core, Decision, Request
 from blixard.services.hearing import as_heard_here
+from blixard.services.last_copies import check_before_removal
 from blixard.services.member_views import member_views
 from blixard.state.cluster import ClusterState
 
@@ -71,6 +73,8 @@ class MemberService:
         The others stop hearing it with the second one. While the log still counted its vote, that
         could leave them without a majority.
         """
+        if ctx.repeated() is None and not request.data_lost:
+            await check_before_removal(ctx.core, request.name)
         if ctx.repeated() is None and request.name in ctx.core.state.members:
             await self._take_vote(ctx, request)
 
@@ -78,11 +82,13 @@ class MemberService:
             member = state.members.get(request.name)
             number = 0 if member is None else member.id
             return Decision(
-                body=c.RemoveMember(name=request.name, id=number, data_lost=request.data_lost)
+                body=c.RemoveMember(name=request.name, id=number, data_lost=request.data_lost),
+                memo="\n".join(replica_warnings.on_removal(state, request.name)).encode(),
             )
 
-        await ctx.commit(decide)
-        return r.MemberReply()
+        outcome = await ctx.commit(decide)
+        assert outcome is not None, "decide always has a command"
+        return r.MemberReply(warnings=tuple(outcome.memo.decode().splitlines()))
 
     async def _take_vote(self, ctx: Request, request: r.RemoveMemberRequest) -> None:
         log, member = membership(ctx.core), known(ctx.core.state, request.name)

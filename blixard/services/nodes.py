@@ -12,6 +12,7 @@ from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.operation import OperationKind, OperationRecord, Unmovable
 from blixard.model.record import VmRecord
+from blixard.scheduler import replica_warnings
 from blixard.scheduler.balancing import plan_balancing
 from blixard.scheduler.drain import leaving, plan_drain
 from blixard.scheduler.returning import due_back, plan_return
@@ -44,7 +45,9 @@ async def cordon_node(ctx: Request, request: r.CordonNodeRequest) -> r.NodeReply
         body = None if same else c.CordonNode(node=request.name, reason=request.reason)
         return Decision(body=body)
 
-    return _node(ctx, request.name, changed=await ctx.commit(decide) is not None)
+    changed = await ctx.commit(decide) is not None
+    warnings = tuple(replica_warnings.on_cordon(ctx.core.state, request.name))
+    return _node(ctx, request.name, changed=changed, warnings=warnings)
 
 
 async def uncordon_node(ctx: Request, request: r.UncordonNodeRequest) -> r.NodeReply:
@@ -207,7 +210,8 @@ async def _terms(ctx: Request, request: Wish, movers: Movers) -> Terms:
     return replace(terms, every=request.dry_run and few)
 
 
-def _node(ctx: Request, name: str, *, changed: bool) -> r.NodeReply:
+def _node(ctx: Request, name: str, *, changed: bool, warnings: tuple[str, ...] = ()) -> r.NodeReply:
     state = ctx.core.state
     record = state.nodes.get(name)
-    return r.NodeReply(node=None if record is None else views.node(record, state), changed=changed)
+    node = None if record is None else views.node(record, state)
+    return r.NodeReply(node=node, changed=changed, warnings=warnings)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from blixard.model.record import VmRecord
 from blixard.model.standby import Protection, Standby, StandbyRecord
 from blixard.reconcile.standby_plan import is_current, lacks_image
+from blixard.scheduler.replica_warnings import cordoned_replicas
 from blixard.scheduler.standbys import remark
 from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
@@ -20,12 +21,13 @@ def protection(vm: VmRecord, state: ClusterState, now_ms: int) -> Protection | N
         return None
     copies = tuple(_copy(vm, one, state, now_ms) for one in vm.kept_standbys)
     reasons = (f"{one.node}: {one.message}" for one in copies if one.message)
+    notes = (*reasons, *cordoned_replicas(state, vm))
     return Protection(
         copies=copies,
         taken_at_ms=max((one.taken_at_ms for one in copies), default=0),
         age_seconds=age_seconds(vm, now_ms),
         late=is_late(vm, now_ms),
-        message="; ".join(filter(None, (*reasons, remark(state, vm) if wanted else ""))),
+        message="; ".join(filter(None, (*notes, remark(state, vm) if wanted else ""))),
     )
 
 

@@ -137,7 +137,7 @@ async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | 
     """
     if not (silent := why_unknown(core.state, vm.node)):
         try:
-            return await _asked(core, vm, end_guest=False)
+            return await lost_disks(core, vm)
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
@@ -146,6 +146,11 @@ async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | 
         raise fencing_required(silent, vm.name)
     await wait_until_silent(core, vm.node, silent)
     return None
+
+
+async def lost_disks(core: Core, vm: VmRecord) -> str:
+    """Which disks the VM's node reports as lost; '' for none. :raises BlixardError: as `_asked`."""
+    return await _asked(core, vm, end_guest=False)
 
 
 async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:

@@ -1,20 +1,29 @@
-"""What goes with a node: the VMs, volumes and images that nobody else has."""
+"""What goes with a node: the VMs, volumes, images and replicas that nobody else has."""
 
 from __future__ import annotations
+
+from collections.abc import Mapping
 
 from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.model.command import INTEGRITY_LEVEL
 from blixard.state import operations, standbys, vm_recoveries, vm_table
 from blixard.state.cluster import ClusterState
+from blixard.state.replica_losses import last_copies
 from blixard.state.replicas import without_copy
 
 NAMED_MAX = 5
 
 
-def described(state: ClusterState, node: str) -> str:
-    """What only this node has, in words; '' for nothing."""
+def described(state: ClusterState, node: str, last: Mapping[str, str] | None = None) -> str:
+    """What only this node has, in words; '' for nothing.
+
+    :param last: as `last_copies`, from a caller that knows more than the state does.
+    """
+    if last is None:
+        last = last_copies(state, node) if state.level >= INTEGRITY_LEVEL else {}
     saved = vm_recoveries.saved_from(state, node)
     stay = [vm.name for vm in state.vms_sorted() if vm.node == node != saved.vms[vm.uuid].node]
     kinds = {
@@ -28,6 +37,9 @@ def described(state: ClusterState, node: str) -> str:
             f"what the VMs {_listed(stay)} wrote since their last copies (these VMs would stay, "
             "off, where their copies are)"
         )
+    if last:
+        names = [f"VM {name} ({reason})" for name, reason in sorted(last.items())]
+        found.append(f"what may be the last copy of {_listed(names)}")
     return "; ".join(found)
 
 

@@ -25,6 +25,7 @@ from blixard.state import codec, old_disks, vm_table
 from blixard.state.audit import describe
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import Scope
+from blixard.vm.fake.domains import FACTS
 from tests.state.test_operations import (
     NODES,
     SHA,
@@ -57,14 +58,15 @@ def state() -> ClusterState:
         holders=NODES,
     )
     nodes = (
-        NodeRecord(name=name, memory_mib=4096, cpus=1, nat_subnet="10.0.0.0/24") for name in NODES
+        NodeRecord(name=name, memory_mib=4096, cpus=1, nat_subnet="10.0.0.0/24", offer=FACTS.offer)
+        for name in NODES
     )
     state = ClusterState(
         cluster_id="c",
         level=c.FEATURE_LEVEL,
-        nodes=HashTrieMap({node.name: node for node in nodes}),
         images=HashTrieMap({image.key: image}),
     )
+    state = vm_table.with_nodes(state, HashTrieMap({node.name: node for node in nodes}))
     names = ("data", "late")
     spec = VmSpec(
         name="web1",

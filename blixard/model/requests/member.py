@@ -46,6 +46,7 @@ class MemberReply(Value, frozen=True):
     """The member as it is now; without one when it was removed."""
 
     member: Member | None = None
+    warnings: tuple[str, ...] = ()
 
 
 class CreateEnrolmentRequest(Value, frozen=True):

@@ -41,6 +41,7 @@ class UncordonNodeRequest(Value, frozen=True):
 class NodeReply(Value, frozen=True):
     node: Node | None = None
     changed: bool = False
+    warnings: tuple[str, ...] = ()
 
 
 class DrainNodeRequest(Value, frozen=True):

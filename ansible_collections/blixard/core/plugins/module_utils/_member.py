@@ -21,10 +21,13 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     name = params["name"]
     member = _member(client, name)
     if params["state"] == "absent":
+        result = dict(change(f"member {name}", member and _shown(member), None, check_mode), member=None)
         if member and not check_mode:
             request = {"name": name, "data_lost": params["data_lost"]}
-            client.call("MemberService/RemoveMember", request, params["wait_timeout"])
-        return dict(change(f"member {name}", member and _shown(member), None, check_mode), member=None)
+            reply = client.call("MemberService/RemoveMember", request, params["wait_timeout"])
+            if reply.get("warnings"):
+                result["warnings"] = reply["warnings"]
+        return result
     if member is None:
         missing = ApiError("not_found", f"{name} is no member: blixard.core.bootstrap adds hosts", field="name")
         if check_mode:

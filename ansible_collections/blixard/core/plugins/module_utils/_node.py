@@ -50,8 +50,8 @@ def _cordoned(client, params, check_mode, node):
     after = "cordoned" if node["state"] == "active" else node["state"]
     if check_mode:
         return _result(node, after, True, "{0} would take no new VMs".format(name))
-    client.call(CORDON, {"name": name, "reason": reason or ""})
-    result = _result(node, after, True, "{0} takes no new VMs".format(name))
+    reply = client.call(CORDON, {"name": name, "reason": reason or ""})
+    result = _result(node, after, True, "{0} takes no new VMs".format(name), notes=reply.get("warnings", ()))
     return dict(result, node=_node(client, name))
 
 

@@ -20,7 +20,10 @@ options:
     type: str
     required: true
   state:
-    description: V(absent) removes the node. That is refused while only it has VMs, volumes or images.
+    description:
+      - V(absent) removes the node. That is refused while only it has VMs, volumes or images, or while it has the only
+        replica of a VM whose own disks are lost or cannot be checked.
+      - A warning names the VMs that lose a replica.
     type: str
     choices: [present, absent]
     default: present
@@ -35,7 +38,7 @@ options:
     type: bool
     default: false
   data_lost:
-    description: With O(state=absent), give up for good the VMs, volumes and images that only this node has.
+    description: With O(state=absent), give up for good the VMs, volumes, images and replicas that only this node has.
     type: bool
     default: false
   wait:

@@ -1,0 +1,67 @@
+"""Refuses to give up a node's replicas unless the disks that they are copies of exist."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.services.core import Core
+from blixard.services.vm_recovery import lost_disks
+from blixard.state import losses
+from blixard.state.cluster import ClusterState
+from blixard.state.replica_losses import has_equal_replica, last_copies, replicated_on
+
+CHECKS_AT_ONCE = 16
+
+
+async def check_before_removal(core: Core, node: str) -> None:
+    """Ask the node of each VM that has its only current replica on `node` for the VM's disks.
+
+    The state does not show every loss: a guest runs on with a deleted file, and nothing opens the
+    disks of a stopped VM.
+
+    :raises BlixardError: FAILED_PRECONDITION if a replica may be the last copy.
+    """
+    state, slots = core.state, asyncio.Semaphore(CHECKS_AT_ONCE)
+    doubts = last_copies(state, node)
+    unreachable: dict[str, str] = {}
+
+    async def check(vm: VmRecord) -> None:
+        async with slots:
+            try:
+                reason = unreachable.get(vm.node) or await lost_disks(core, vm)
+            except BlixardError as error:
+                reason = f"its disks could not be checked: {error.message}"
+                if error.code is Code.UNAVAILABLE:  # do not wait for that node once per VM
+                    unreachable[vm.node] = reason
+        if reason:
+            doubts[vm.name] = reason
+
+    vms = (vm for vm in replicated_on(state, node) if not has_equal_replica(state, vm, node))
+    await asyncio.gather(*(check(vm) for vm in vms if vm.name not in doubts))
+    _refuse(state, node, doubts)
+
+
+def check_before_leaving(state: ClusterState, node: str) -> None:
+    """Leaving deletes the node's replicas. If it has seen its own removal, its state lists none.
+
+    Otherwise it cannot tell whether the cluster checked them, or still exists.
+
+    :raises BlixardError: FAILED_PRECONDITION if the node stores a complete replica.
+    """
+    vms = replicated_on(state, node)
+    doubts = {vm.name: f"its disks on node {vm.node} cannot be checked" for vm in vms}
+    _refuse(state, node, doubts)
+
+
+def _refuse(state: ClusterState, node: str, doubts: Mapping[str, str]) -> None:
+    """The refusal names all that `data_lost` would give up, and not only the replicas."""
+    if doubts:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{node} has {losses.described(state, node, doubts)}. Repair each such VM or fail it "
+            "over with 'blixard vm recover' first, or say that the data is lost",
+            field="data_lost",
+        )

@@ -1,0 +1,67 @@
+"""Which VMs depend on the replicas that a node stores. Pure."""
+
+from __future__ import annotations
+
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.model.volume import VolumeState
+from blixard.state.cluster import ClusterState
+from blixard.state.silence import why_unknown
+
+
+def replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
+    """The VMs of other nodes that have a complete replica on `node`, sorted by name."""
+    vms = (state.vms[uuid] for uuid in state.holdings.get(node, ()))
+    found = (
+        vm
+        for vm in vms
+        if vm.node != node and not vm.deleting and state.vm(vm.name) is not None  # other tenants'
+        if (replica := vm.standby_on(node)) is not None and replica.is_whole
+    )
+    return sorted(found, key=lambda vm: vm.name)
+
+
+def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
+    """Whether a third node that answers has a replica at least as new as the one on `node`."""
+    replica = vm.standby_on(node)
+    assert replica is not None, "the caller has the VM from replicated_on"
+    return any(
+        other.is_whole
+        and other.node not in {node, vm.node}
+        and other.taken_at_ms >= replica.taken_at_ms
+        and not why_unknown(state, other.node)
+        for other in vm.kept_standbys
+    )
+
+
+def why_source_in_doubt(state: ClusterState, vm: VmRecord) -> str:
+    """Why the disks on the VM's own node may be lost; '' if the state shows no such sign."""
+    if silent := why_unknown(state, vm.node):
+        return silent
+    if vm.report.state is VmState.FAILED:
+        return f"the VM has failed on node {vm.node}"
+    if vm.recovering:
+        return f"its failover to node {vm.node} is not complete"
+    for disk in vm.spec.disks:
+        if state.volumes[disk.volume].state is VolumeState.FAILED:
+            return f"its volume {disk.volume} has failed"
+    return ""
+
+
+def last_copies(state: ClusterState, node: str) -> dict[str, str]:
+    """The VMs whose last good disks may be on `node`, by name, each with the reason.
+
+    That is a replica, or the old disk of a failover that has not promoted its replica yet.
+    """
+    found = {
+        vm.name: reason
+        for vm in replicated_on(state, node)
+        if not has_equal_replica(state, vm, node) and (reason := why_source_in_doubt(state, vm))
+    }
+    for old in state.old_disks.values():
+        vm = state.vms.get(old.vm)
+        if vm is None or vm.node == node or old.node != node or old.deleting or vm.deleting:
+            continue
+        if vm.recovering:
+            found[vm.name] = why_source_in_doubt(state, vm)
+    return found
