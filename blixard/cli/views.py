@@ -235,6 +235,7 @@ def cluster_details(
         ("vms", f"{status.vms} ({status.vms_running} running)"),
         ("images", str(status.images)),
         ("old disks", _old_disks(status)),
+        ("split brains", f"{status.split_brains}: VMs ran twice" if status.split_brains else ""),
         ("take no VMs", ", ".join(_away(status.nodes))),
     ]
     for node in status.nodes:

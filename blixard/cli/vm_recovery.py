@@ -164,7 +164,7 @@ def _table(found: Sequence[OldDisk]) -> str:
             one.id,
             one.name,
             one.node,
-            one.state.value,
+            one.state.value + (" (split brain)" if one.split_brain_at_ms else ""),
             moment(one.at_ms),
             format_bytes(one.size_bytes) if one.paths else "",
             " ".join(one.paths),

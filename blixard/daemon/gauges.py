@@ -18,6 +18,7 @@ from blixard.reconcile.clocks import Clocks
 from blixard.services.certificates import described
 from blixard.services.core import Certificates
 from blixard.services.protection import age_seconds, is_late
+from blixard.state import split_brains
 from blixard.state.cluster import ClusterState
 from blixard.state.old_disks import counted
 
@@ -37,6 +38,7 @@ def update_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, 
     old_disks = counted(state)
     metrics.cluster.old_disks.set(len(old_disks))
     metrics.cluster.old_disk_bytes.set(sum(one.size_bytes for one in old_disks))
+    metrics.cluster.split_brains.set(len(split_brains.unresolved(state)))
     damaged = {one.sha256 for one in state.images.values() if here in one.damaged_on}
     metrics.images_damaged.set(len(damaged))
     metrics.migrations.over(

@@ -24,7 +24,13 @@ from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.stored_spec import stored, stored_spec
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
-from blixard.model.vm_recovery import DeleteOldDisk, FinishRecovery, RecoverVm, ReportOldDisk
+from blixard.model.vm_recovery import (
+    DeleteOldDisk,
+    FinishRecovery,
+    RecoverVm,
+    ReportOldDisk,
+    ReportSplitBrain,
+)
 from blixard.model.volume import VolumeRecord, VolumeReport
 
 FEATURE_LEVEL = 13
@@ -643,6 +649,7 @@ Body = (
     | FinishRecovery
     | ReportOldDisk
     | DeleteOldDisk
+    | ReportSplitBrain
 )
 
 

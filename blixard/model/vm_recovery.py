@@ -56,7 +56,8 @@ class OldDiskRecord(Value, frozen=True):
     it, each by its UUID and with its name. `vm` is the VM's UUID, `name` what it was called.
 
     `paths` are those of the disks once the node has set them aside; until then it may have a domain
-    of that VM, and even a guest.
+    of that VM, and even a guest. `split_brain_at_ms` is when the node reported that this guest was
+    still running; UNSET if it was not, and before INTEGRITY_LEVEL.
     """
 
     id: str
@@ -69,6 +70,7 @@ class OldDiskRecord(Value, frozen=True):
     size_bytes: int = 0
     deleting: bool = False
     tenant: str | UnsetType = UNSET
+    split_brain_at_ms: int | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -84,6 +86,9 @@ class OldDiskRecord(Value, frozen=True):
 class OldDisk(Value, frozen=True):
     """An old disk as callers see it: the root disk and the volumes that VM `name` had on `node`
     when it was recovered elsewhere, at `at_ms`. `paths` are their files there.
+
+    `split_brain_at_ms` is when that node found the guest still running after the failover, and
+    stopped it; 0 if it did not.
     """
 
     id: str = ""
@@ -94,6 +99,7 @@ class OldDisk(Value, frozen=True):
     size_bytes: int = 0
     paths: tuple[str, ...] = ()
     tenant: str = ""
+    split_brain_at_ms: int = 0
 
 
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
@@ -129,6 +135,12 @@ class ReportOldDisk(Value, frozen=True, tag="report_old_disk"):
     id: str
     paths: tuple[str, ...] = ()
     size_bytes: int = 0
+
+
+class ReportSplitBrain(Value, frozen=True, tag="report_split_brain"):
+    """The node of an old disk found the guest still running on that disk."""
+
+    id: str
 
 
 class DeleteOldDisk(Value, frozen=True, tag="delete_old_disk"):

@@ -166,6 +166,11 @@ class ClusterMetrics(Collector):
             "Bytes of old disks, as far as their nodes have told.",
             registry=registry,
         )
+        self.split_brains = Gauge(
+            "blixard_cluster_split_brains",
+            "Old disks whose guests kept running after a failover, until the disks are deleted.",
+            registry=registry,
+        )
         registry.register(self)
 
     def set_images(self, count: int, size_bytes: int) -> None:

@@ -1,30 +1,36 @@
 """What a node does about VMs that were recovered elsewhere while it was away.
 
-It ends a guest that still runs under the old permit, sets the disks aside, and says so. They are
-removed when a person orders it, and never otherwise.
+It ends a guest that still runs under the old permit, reports that as a split brain, sets the disks
+aside, and says so. They are removed when a person orders it, and never otherwise.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 import structlog
+from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
+from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError
-from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk
+from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.plan import is_off
 from blixard.reconcile.ports import Ports
 from blixard.vm import old_disks
+from blixard.vm.backend import DomainState
 from blixard.vm.layout import Layout
 
 _log = structlog.get_logger(__name__)
 
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
+REPORT_SECONDS = 1.0
+"""How long a guest that runs twice is left running for the sake of its report."""
 
 
 class OldDiskLoop:
@@ -38,6 +44,7 @@ class OldDiskLoop:
         self._on_failure = on_failure
         self._follower: asyncio.Task[None] | None = None
         self._working: dict[str, asyncio.Task[None]] = {}
+        self._found_running: set[str] = set()
 
     def start(self) -> None:
         """Begin; the backend must be open."""
@@ -77,6 +84,7 @@ class OldDiskLoop:
                     failures += 1
         finally:
             del self._working[key]
+            self._found_running.discard(key)
 
     async def _set_aside(self, one: OldDiskRecord) -> None:
         """On the newest state alone: the VM may have come back since one that is older."""
@@ -90,6 +98,7 @@ class OldDiskLoop:
             work = partial(old_disks.set_aside, self._layout, one.id, one.vm, one.volumes)
             kept = await in_thread(work)
             await ports.backend.undefine(one.vm, str(ports.files(one.vm).directory))
+        await self._report_split_brain(one.id)
         _log.info("old disks are set aside", vm=one.name, id=one.id, paths=kept.paths)
         await ports.propose(ReportOldDisk(id=one.id, paths=kept.paths, size_bytes=kept.size_bytes))
 
@@ -102,7 +111,22 @@ class OldDiskLoop:
         seen = await self._ports.backend.observe(one.vm)
         if seen is not None and not is_off(seen):
             _log.error("a VM that was recovered elsewhere still ran here: it is ended", vm=one.name)
+            if seen.state is DomainState.RUNNING:  # a paused guest has not diverged
+                self._found_running.add(one.id)
+                # First, because the running guest is the only evidence that outlasts a crash of
+                # this daemon. If the report fails here, it is repeated once the guest is off.
+                with suppress(TimeoutError, BlixardError):
+                    async with asyncio.timeout(REPORT_SECONDS):
+                        await self._report_split_brain(one.id)
             await self._ports.backend.destroy(one.vm)
+
+    async def _report_split_brain(self, key: str) -> None:
+        """Report a guest that was found running, unless the state has that already."""
+        state = self._ports.state()
+        old = state.old_disks.get(key)
+        unreported = old is not None and old.split_brain_at_ms is UNSET
+        if key in self._found_running and unreported and state.level >= INTEGRITY_LEVEL:
+            await self._ports.propose(ReportSplitBrain(id=key))
 
     async def _remove(self, one: OldDiskRecord) -> None:
         await in_thread(partial(old_disks.remove, self._layout, one.id))

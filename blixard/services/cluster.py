@@ -9,6 +9,7 @@ from blixard.model.cluster import Node
 from blixard.model.vm import VmState
 from blixard.services import views
 from blixard.services.core import Core, Request
+from blixard.state import split_brains
 from blixard.state.cluster import ClusterState
 from blixard.state.old_disks import counted
 
@@ -37,6 +38,7 @@ class ClusterService:
             ca_sha256=core.ca_sha256,
             old_disks=len(old_disks),
             old_disk_bytes=sum(one.size_bytes for one in old_disks),
+            split_brains=len(split_brains.unresolved(state)),
         )
 
     async def health_check(self, ctx: Request, request: r.HealthCheckRequest) -> r.HealthCheckReply:

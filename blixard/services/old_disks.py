@@ -60,4 +60,5 @@ def _view(one: OldDiskRecord, state: ClusterState) -> OldDisk:
         size_bytes=one.size_bytes,
         paths=one.paths,
         tenant=one.owner,
+        split_brain_at_ms=one.split_brain_at_ms or 0,
     )

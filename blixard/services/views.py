@@ -25,6 +25,7 @@ from blixard.scheduler.placement import why_elsewhere
 from blixard.scheduler.vms import Declared
 from blixard.services.protection import protection
 from blixard.services.yaml_text import dump
+from blixard.state import split_brains
 from blixard.state.capacity import load
 from blixard.state.cluster import ClusterState
 from blixard.state.cordons import why_off
@@ -38,7 +39,8 @@ _DECLARED = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "
 def status(record: VmRecord, state: ClusterState) -> VmStatus:
     """What is known of a VM. It may be off by now where its node does not answer."""
     report = record.report
-    known = _moving(record, state), why_off(state, record), report.message
+    split_brain = split_brains.describe(state, record.uuid)
+    known = _moving(record, state), why_off(state, record), report.message, split_brain
     seen = VmStatus(
         state=record.state,
         message="; ".join(filter(None, (*known, why_elsewhere(state, record)))),

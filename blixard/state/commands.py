@@ -36,6 +36,7 @@ from blixard.state import (
     schedules,
     silence,
     snapshots,
+    split_brains,
     standbys,
     tokens,
     vm_recoveries,
@@ -171,6 +172,13 @@ COMMANDS: Mapping[type, Row] = {
     ),
     recovery.ReportOldDisk: Row(
         old_disks.report, "", proposer=old_disks.its_node, level=recovery.RECOVERY_LEVEL
+    ),
+    recovery.ReportSplitBrain: Row(
+        split_brains.report,
+        split_brains.about,
+        split_brains.details,
+        proposer=old_disks.its_node,
+        level=c.INTEGRITY_LEVEL,
     ),
     recovery.DeleteOldDisk: Row(
         old_disks.delete, old_disks.about, old_disks.details, level=recovery.RECOVERY_LEVEL

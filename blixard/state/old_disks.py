@@ -13,7 +13,13 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.record import VmRecord
-from blixard.model.vm_recovery import DeleteOldDisk, OldDiskRecord, OldDiskState, ReportOldDisk
+from blixard.model.vm_recovery import (
+    DeleteOldDisk,
+    OldDiskRecord,
+    OldDiskState,
+    ReportOldDisk,
+    ReportSplitBrain,
+)
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -68,7 +74,9 @@ def counted(state: ClusterState) -> list[OldDiskRecord]:
     return [one for one in state.old_disks.values() if one.node in state.nodes]
 
 
-def its_node(state: ClusterState, command: c.Command, body: ReportOldDisk) -> None:
+def its_node(
+    state: ClusterState, command: c.Command, body: ReportOldDisk | ReportSplitBrain
+) -> None:
     """:raises Refused: PERMISSION_DENIED for the old disk on another node."""
     if _known(state, body.id).node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own files")

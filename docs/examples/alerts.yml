@@ -49,6 +49,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "VMs whose copies on other nodes are too old or missing: {{ $value }}"
+      - alert: BlixardSplitBrain
+        expr: max by (job) (blixard_cluster_split_brains) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "VMs that kept running on their old host after a failover: {{ $value }}"
       - alert: BlixardBackupOverdue
         expr: max by (job, schedule) (blixard_cluster_backups_overdue) > 0
         for: 15m

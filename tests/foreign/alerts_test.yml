@@ -124,6 +124,20 @@ tests:
           - exp_labels: {severity: warning, instance: n1, method: StopVm, code: internal}
             exp_annotations: {summary: "StopVm failed inside the daemon on n1"}
       - {alertname: BlixardDefect, eval_time: 50m}
+  - name: a split brain is reported at once, and once for the cluster
+    interval: 1m
+    input_series:
+      - {series: 'blixard_cluster_split_brains{job="blixard", instance="n1"}', values: 0 0 1x5}
+      - {series: 'blixard_cluster_split_brains{job="blixard", instance="n2"}', values: 0 0 1x5}
+    alert_rule_test:
+      - {alertname: BlixardSplitBrain, eval_time: 1m}
+      - alertname: BlixardSplitBrain
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard}
+            exp_annotations:
+              summary: "VMs that kept running on their old host after a failover: 1"
+
   - interval: 1m
     input_series:
       - {series: 'blixard_cluster_protected_vms{job="blixard", instance="n1", copies="late"}', values: 0 0 2x60}

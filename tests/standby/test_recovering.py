@@ -16,7 +16,7 @@ from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.reconcile import old_disk_loop, protect_loop, worker
 from blixard.scheduler.vm_recovery import plan_recovery
-from blixard.vm.fake import content
+from blixard.vm.fake import FakeBackend, content
 from tests.standby.test_protecting import VOLUME, Guest, guest
 
 __all__ = ["guest"]
@@ -92,7 +92,7 @@ async def test_the_old_guest_is_ended_and_its_disks_are_kept_until_they_are_dele
     assert not list(hosts["n1"].root.rglob("old-*"))
 
 
-@pytest.mark.parametrize("word", [c.FinishRecovery, c.ReportOldDisk])
+@pytest.mark.parametrize("word", [c.FinishRecovery, c.ReportOldDisk, c.ReportSplitBrain])
 async def test_a_step_whose_word_is_lost_is_done_again_and_harms_nothing(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, word: type
 ) -> None:
@@ -110,7 +110,22 @@ async def test_a_step_whose_word_is_lost_is_done_again_and_harms_nothing(
     await away(guest, monkeypatch)
     recover(guest)
     await runs(guest)
-    assert (guest.disks(), len((await back(guest)).paths), len(lost)) == (copied, 2, 2)
+    old = await back(guest)
+    assert (guest.disks(), len(old.paths), len(lost)) == (copied, 2, 2)
+    assert old.split_brain_at_ms, "the guest had kept running on n1"
+
+
+async def test_a_host_that_really_was_off_reports_no_split_brain(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await away(guest, monkeypatch)
+    backend = FakeBackend(guest.hosts["n1"].root / "fake")
+    await backend.open()
+    await backend.destroy(guest.uuid)
+    await backend.close()
+    recover(guest)
+    await runs(guest)
+    assert not (await back(guest)).split_brain_at_ms
 
 
 async def test_a_copy_that_is_newer_than_its_record_is_taken_and_said(

@@ -547,6 +547,8 @@ async def recoveries(node: InProcessNode) -> None:
     (old,) = (key for key, one in node.state.old_disks.items() if one.vm == uuid)
     kept = c.ReportOldDisk(id=old, paths=("/root.qcow2",), size_bytes=4096)
     for proposer, body in (
+        ("n1", c.ReportSplitBrain(id=old)),
+        ("n9", c.ReportSplitBrain(id=old)),
         ("n1", kept),
         ("n9", kept),
         ("n1", c.DeleteOldDisk(id="never")),

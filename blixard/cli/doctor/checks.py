@@ -10,6 +10,7 @@ from blixard.cli.doctor.clocks import clock, clocks
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guest_logs import judge as judge_guest_logs
 from blixard.cli.doctor.networks import networks
+from blixard.cli.doctor.split_brains import split_brains
 
 PYTHON_MIN = (3, 11)
 FREE_BYTES_MIN = 1 << 30
@@ -42,6 +43,7 @@ def judge(facts: Facts) -> tuple[Finding, ...]:
         certificate,
         clock,
         clocks,
+        split_brains,
         hook,
         autostart,
         confinement,

@@ -143,8 +143,9 @@ async def _daemon(session: Session, settings: Settings) -> Daemon:
         members = await _members(client)
         if not health.healthy:
             return Daemon(endpoint=endpoint, version="?", message=health.message, members=members)
-        version = (await client.status()).version
-        found = Daemon(endpoint=endpoint, version=version, healthy=True, members=members)
+        status = await client.status()
+        found = Daemon(endpoint=endpoint, version=status.version, healthy=True, members=members)
+        found = replace(found, split_brains=status.split_brains)
         return await _with_stores(client, found) if settings.backup.stores else found
     except BlixardError as error:
         denied = error.code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}

@@ -91,6 +91,7 @@ class Daemon:
     members: tuple[Member, ...] = ()
     stores: tuple[VmBackupStore, ...] = ()
     stores_problem: str = ""  # why it does not say how they are
+    split_brains: int = 0
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -22,6 +22,7 @@ class GetClusterStatusReply(Value, frozen=True):
     ca_sha256: str = ""
     old_disks: int = 0
     old_disk_bytes: int = 0
+    split_brains: int = 0
 
 
 class HealthCheckRequest(Value, frozen=True):

@@ -93,6 +93,10 @@ cluster:
       description: What those take, in bytes.
       type: int
       version_added: "0.10.0"
+    split_brains:
+      description: Number of old disks whose guests kept running after the failover.
+      type: int
+      version_added: "0.11.0"
     ca_sha256:
       description: Fingerprint of the cluster's CA.
       type: str

@@ -1,0 +1,18 @@
+"""Whether a VM ran on two hosts after a failover."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from blixard.cli.doctor.facts import Facts, Finding, Level
+
+
+def split_brains(facts: Facts) -> Iterator[Finding]:
+    """A warning only: the host works, but an operator has diverged data to look at."""
+    if count := facts.daemon.split_brains:
+        yield Finding(
+            check="split brain",
+            level=Level.WARN,
+            message=f"VMs that kept running on their old host after a failover: {count}",
+            remedy="blixard vm old-disk list; save the data that you need, then delete the disk",
+        )
