@@ -213,6 +213,16 @@ async def restore(
     replace: Annotated[
         bool, typer.Option("--replace", help="In the place of the VM of that name, which is off.")
     ] = False,
+    host_is_off: Annotated[
+        bool,
+        typer.Option(
+            "--host-is-off",
+            help="With --replace: restore on another node. If the VM's host is on, it runs twice.",
+        ),
+    ] = False,
+    from_node: Annotated[
+        str, typer.Option("--from", metavar="NODE", help="The node whose host is off.")
+    ] = "",
     keep_identity: Annotated[
         bool,
         typer.Option(
@@ -253,6 +263,8 @@ async def restore(
                 node=node,
                 new_name=new_name,
                 replace=replace,
+                host_is_off=host_is_off,
+                from_node=from_node,
                 keep_identity=keep_identity,
                 without_user_data=without_user_data,
                 networks=network or (),

@@ -64,7 +64,8 @@ class Restoring(Value, frozen=True):
     """That a VM's files come from a `backup` in a `store`: they wait on its node under `id`.
 
     `revision` is that of the VM whose place it takes; 0 for a new one. `volumes` are the UUIDs of
-    those that it had and that are replaced.
+    those that it had and that are replaced. `host_is_off` is True if that VM is on another node,
+    whose host an operator says is off; else UNSET, as it is before INTEGRITY_LEVEL.
     """
 
     id: str
@@ -72,6 +73,7 @@ class Restoring(Value, frozen=True):
     backup: str
     revision: int = 0
     volumes: tuple[str, ...] = ()
+    host_is_off: bool | UnsetType = UNSET
 
 
 class VmRecord(Value, frozen=True):

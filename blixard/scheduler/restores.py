@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, count
 
@@ -10,11 +10,16 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import validate
+from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.scheduler import nics
 from blixard.scheduler.clones import copy_name
+from blixard.scheduler.platform import why_not_started
 from blixard.state.cluster import ClusterState
+from blixard.state.restores import why_not_taken_over
+from blixard.state.silence import why_unknown
+from blixard.state.vm_recoveries import is_at_hand, newest
 
 
 @dataclass(frozen=True)
@@ -34,6 +39,7 @@ def fitted(
     same: bool,
     discs: Mapping[str, str],
     taken: frozenset[str],
+    lost_node: str = "",
 ) -> Fitted:
     """A backup's spec under a name.
 
@@ -41,6 +47,7 @@ def fitted(
     :param same: it has the UUID that it had.
     :param discs: the content that it had in its drives.
     :param taken: the names of all volumes, whoever sees them.
+    :param lost_node: the node of `old`, if its host is off.
     """
     warnings = []
     hostname = "" if had.hostname == had.name and not same else had.hostname
@@ -50,9 +57,12 @@ def fitted(
             there = state.images.get(disc)
             if there is None or there.sha256 != discs.get(drive):
                 there = state.image_by_content(discs.get(drive, ""))
-            spec = replace(spec, **{drive: "" if there is None else there.key})
             if there is None:
                 warnings.append(f"its drive is empty: the cluster has no image {disc}")
+            elif lost_node and not is_at_hand(state, there.sha256, lost_node):
+                warnings.append(f"its drive is empty: no node that answers has image {disc}")
+                there = None
+            spec = replace(spec, **{drive: "" if there is None else there.key})
     own = set() if old is None else {disk.volume for disk in old.spec.disks}
     disks: list[DiskSpec] = []
     for disk in had.disks:
@@ -69,6 +79,40 @@ def fitted(
         for volume in sorted(own - {disk.volume for disk in disks})
     ]
     return Fitted(replace(spec, disks=tuple(disks)), tuple(warnings))
+
+
+def check_takeover(
+    state: ClusterState, vm: VmRecord, node: str, *, backup_at_ms: int, by_id: bool
+) -> None:
+    """Check that a VM whose host is off can be restored on `node`.
+
+    :param by_id: the caller has named the backup, and so accepts the loss of newer replicas.
+    :raises BlixardError: FAILED_PRECONDITION with the reason.
+    """
+    if reason := why_not_taken_over(state, vm, node):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
+    if reason := why_not_started(vm, state.nodes[node], state.platforms):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="on_node")
+    for replica in () if by_id or vm.deleting else newest(state, vm):
+        if replica.taken_at_ms > backup_at_ms:
+            silent = " once that node answers" if why_unknown(state, replica.node) else ""
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"node {replica.node} has a replica of VM {vm.name} that is newer than the backup, "
+                f"and a restore discards it: use 'blixard vm recover {vm.name}'{silent}, or name "
+                "the backup's id to restore it anyway",
+                field="backup",
+            )
+
+
+def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
+    """What a VM loses when it is restored away from its dead host."""
+    yield f"what VM {vm.name} wrote after the backup stays on node {vm.node}, as an old disk"
+    if vm.kept_snapshots:
+        names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
+        yield f"snapshots are not in a backup: the VM no longer has {names}"
+    if replicas := newest(state, vm):
+        yield f"its replicas on {', '.join(replica.node for replica in replicas)} are discarded"
 
 
 def _nics(had: Sequence[NicSpec], old: VmRecord | None, *, same: bool) -> tuple[NicSpec, ...]:

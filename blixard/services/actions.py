@@ -99,6 +99,8 @@ def _import_vm(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[A
     yield from _new_vm(state, body.vm, called)
     if (old := restores.replaced(state, body)) is not None:  # all that it holds is lost
         yield Action(called, of(old))
+        if old.node != body.vm.node:
+            yield from (Action("VmService/RecoverVm", of(vm), needed=True) for vm in (old, body.vm))
         yield from (
             Action(f"VmService/{way}Vm", of(old), implied=True) for way in ("Update", "Delete")
         )

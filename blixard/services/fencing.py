@@ -4,13 +4,76 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import NamedTuple
 
-from blixard.model.errors import BlixardError, Code
-from blixard.services.core import Core
-from blixard.state.silence import why_unknown
+from blixard.model import requests as r
+from blixard.model.command import INTEGRITY_LEVEL
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import VmRecord
+from blixard.services.core import Core, Request
+from blixard.state.cluster import ClusterState
+from blixard.state.silence import silent_since, why_unknown
 
 SILENCE_SECONDS = 45.0
 """How long to wait for the leader to record that a node does not answer."""
+
+
+class Fence(NamedTuple):
+    """The outage that an operator's `host_is_off` refers to. It does not cover a later one."""
+
+    node: str
+    silent_since_ms: int
+
+    def check(self, state: ClusterState, vm: VmRecord) -> None:
+        """:raises BlixardError: if the VM has another node, or its node has answered since."""
+        if (vm.node, silent_since(state, vm.node)) != self:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"node {self.node} has answered, or VM {vm.name} has left it, since the restore "
+                "began: check the VM and its host again",
+                field="host_is_off",
+            )
+
+
+async def fence_for_restore(ctx: Request, request: r.RestoreVmRequest) -> Fence | None:
+    """The fence under which a restore replaces a VM of another node; None if it does not.
+
+    :raises BlixardError: if the request needs `host_is_off`, or the host is not off.
+    """
+    core = ctx.core
+    if request.host_is_off and not request.replace:
+        raise invalid("host_is_off", "needs replace: it is about the host of the VM to replace")
+    if request.from_node and not request.host_is_off:
+        raise invalid("from_node", "needs host_is_off: it names the host that is off")
+    vm = core.state.vm(request.new_name or request.name) if request.replace else None
+    if vm is None:
+        return None
+    if not request.host_is_off:
+        if vm.node != core.node and (silent := why_unknown(core.state, vm.node)):
+            raise fencing_required(silent, vm.name)
+        return None
+    ctx.check_level(INTEGRITY_LEVEL)
+    if request.from_node not in {"", vm.node}:
+        why = f"VM {vm.name} is on node {vm.node}, not on {request.from_node}"
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="from_node")
+    if await answers(core, vm.node):
+        why = f"node {vm.node} answers, so its host is not off: replace VM {vm.name} there"
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")
+    await wait_until_silent(core, vm.node, f"node {vm.node} does not answer {core.node}")
+    return Fence(vm.node, silent_since(core.state, vm.node))
+
+
+async def answers(core: Core, node: str) -> bool:
+    """Whether a node answers now. The state records a silent node only after many seconds."""
+    if node == core.node:
+        return True
+    if why_unknown(core.state, node):
+        return False
+    try:
+        await core.ask(node, r.HealthCheckRequest())
+    except BlixardError:
+        return False
+    return True
 
 
 def fencing_required(unreachable: str, vm_name: str) -> BlixardError:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model.errors import BlixardError
+from blixard.model.requests import RestoreVmRequest
 from blixard.security import policy
 from blixard.security.policy import Resource
 from blixard.services.about import images_used, resources, uses_own_key
@@ -20,6 +21,7 @@ from blixard.services.image_records import leaves_shared
 from blixard.services.judge import BEYOND_POLICIES, Judge
 
 _CLUSTER = (policy.CLUSTER,)
+_FAILOVER = "VmService/RecoverVm"
 
 
 class Judging:
@@ -46,6 +48,12 @@ class Judging:
         if judged and state.policies:
             given = [Action(SEE_IMAGE, one) for one in images_given_out(state, call.request)]
             self._judge.check_actions(state, principal, call.method.key, (), given)
+        if isinstance(call.request, RestoreVmRequest) and call.request.host_is_off:
+            try:  # it can make a VM run twice, so it takes the right to a failover
+                check(state, principal, policy.Permission.MEMBER_WRITE, about, _FAILOVER)
+            except BlixardError as error:
+                why = f"host_is_off fences a node, as a failover does: {error.message}"
+                raise BlixardError(error.code, why, field="host_is_off") from error
         if uses_own_key(call.request):
             right = policy.Permission.IMAGE_IMPORT_PATH
             try:

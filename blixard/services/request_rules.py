@@ -217,6 +217,7 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         **_VM,
         **_OWNER,
         "backup": optional(BACKUP_ID),
+        "from_node": optional(VM_NAME),
         "new_name": optional(VM_NAME),
         "networks": NETWORKS,
         "power": _NEW_POWER,

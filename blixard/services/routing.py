@@ -23,7 +23,7 @@ from blixard.services.moving_on import is_console, moving_on
 from blixard.services.newer import check_known
 from blixard.services.pipeline import WITHOUT_MAJORITY, Pipeline
 from blixard.services.turns import Turns
-from blixard.services.vm_backup_routing import following, store_node
+from blixard.services.vm_backup_routing import following, opens_store_here, store_node
 from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
 
@@ -237,6 +237,8 @@ class Router:
         seen = self._pipeline.seen_by(call.principal).state
         node = find(seen, self._core.node, call.request)
         if node == self._core.node:
+            return 0
+        if where is Where.STORE_NODE and await opens_store_here(self._core, call, node):
             return 0
         if call.asked:
             raise _moved(f"{self._core.node} does not have it: it is on {node}")

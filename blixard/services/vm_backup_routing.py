@@ -9,8 +9,11 @@ from typing import Any
 
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.services.call import Call
+from blixard.services.core import Core
+from blixard.services.fencing import answers
 from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
 
@@ -22,13 +25,28 @@ def store_node(state: ClusterState, here: str, request: Any) -> str:
     """The node that opens the store: where a directory is not shared, the VM's has its backups."""
     if isinstance(request, r.RestoreVmRequest) and request.replace:
         old = state.vm(request.new_name or request.name)
-        if old is not None:
-            return old.node
+        if old is not None and request.host_is_off:
+            usable = request.node in state.nodes and state.level >= INTEGRITY_LEVEL
+            return request.node if usable else here
+        if old is not None:  # if its node is silent, this one refuses and names the remedy
+            return here if why_unknown(state, old.node) else old.node
     if request.node:
         named: str = request.node
         return named if named in state.nodes else here
     vm = state.vm(request.name)
     return here if vm is None or why_unknown(state, vm.node) else vm.node
+
+
+async def opens_store_here(core: Core, call: Call, node: str) -> bool:
+    """Whether this node stands in for the `node` that `store_node` chose, which has just failed.
+
+    `store_node` does the same once the state has that node as silent. A node that the caller has
+    named, or whose VM is replaced in place, has no substitute.
+    """
+    request: Any = call.request
+    if call.asked or request.node or getattr(request, "replace", False):
+        return False
+    return not await answers(core, node)
 
 
 async def following(

@@ -29,6 +29,7 @@ from blixard.security import secretbox
 from blixard.services import views
 from blixard.services.arrivals import Arrivals
 from blixard.services.core import Core, Decision, Request
+from blixard.services.fencing import Fence, fence_for_restore
 from blixard.services.importing import Finished, watched
 from blixard.services.vm_backup import no_backup, seen
 from blixard.services.vm_landing import made_by
@@ -51,8 +52,9 @@ class RestoreService:
             yield r.RestoreVmProgress(vm=vm, backup=known.memo.decode())
             return
         ctx.check_level(BACKUPS_LEVEL)
+        fence = await fence_for_restore(ctx, request)
         backup = await _chosen(ctx, request)
-        restore = partial(self._restore, ctx, request, backup)
+        restore = partial(self._restore, ctx, request, backup, fence)
         items = watched(restore, name=f"restore {backup.name}", total_bytes=0)
         try:
             async with aclosing(items):
@@ -65,7 +67,12 @@ class RestoreService:
             raise _unusable(backup.id, backup.name, f"it {error}") from error
 
     async def _restore(
-        self, ctx: Request, request: r.RestoreVmRequest, backup: VmBackup, progress: Progress
+        self,
+        ctx: Request,
+        request: r.RestoreVmRequest,
+        backup: VmBackup,
+        fence: Fence | None,
+        progress: Progress,
     ) -> r.RestoreVmProgress:
         core = ctx.core
         async with core.backups.visit(backup.store) as visit:
@@ -73,7 +80,7 @@ class RestoreService:
             if replace(found.backup, store=backup.store) != backup:
                 raise Damaged("was changed meanwhile")
             spec = replace(_spec(found), user_data=await _user_data(core, request, found))
-            back = Return(ctx, request, Manifest(backup, found.body), spec)
+            back = Return(ctx, request, Manifest(backup, found.body), spec, fence)
             foreseen = ctx.rehearse(back.decide(core.state)).vms[back.uuid]
             await _check_place(core, back)
             unpacking = Unpacking(core, visit, found.body, progress)
@@ -150,7 +157,8 @@ async def _user_data(core: Core, request: r.RestoreVmRequest, found: Manifest) -
 async def _check_place(core: Core, back: Return) -> None:
     """The disks of a VM that the cluster has lost may lie where the restored one's would."""
     directory = core.files.vm(back.uuid).directory
-    if back.uuid not in core.machine.state.vms and await in_thread(directory.exists):
+    known = core.machine.state.vms.get(back.uuid)
+    if (known is None or known.node != core.node) and await in_thread(directory.exists):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{core.node} still has files of this VM in {directory}: restore it on another node, "

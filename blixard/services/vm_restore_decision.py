@@ -22,21 +22,31 @@ from blixard.scheduler.vms import Wish, given_fields
 from blixard.services import checks_images
 from blixard.services.core import Request
 from blixard.services.drawing import draw_uuid
+from blixard.services.fencing import Fence
+from blixard.state import addresses
 from blixard.state import restores as rules
 from blixard.state.cluster import ClusterState
+from blixard.state.silence import why_unknown
 
 
 class Return:
     """One VM on its way back. `warnings` are those of the last decision.
 
     :param spec: the backup's, with its user-data in the clear.
+    :param fence: set if the VM to replace is on another node, whose host is off.
     :raises BlixardError: where the caller may not have it so.
     """
 
     def __init__(
-        self, ctx: Request, request: r.RestoreVmRequest, found: Manifest, spec: VmSpec
+        self,
+        ctx: Request,
+        request: r.RestoreVmRequest,
+        found: Manifest,
+        spec: VmSpec,
+        fence: Fence | None,
     ) -> None:
         self._ctx, self._request, self._body = ctx, request, found.body
+        self._fence = fence
         self.backup, self._name = found.backup, request.new_name or request.name
         sizes = (-(-one.content.size_bytes // MIB) for one in found.body.volumes)
         disks = (replace(one, size_mib=mib) for one, mib in zip(spec.disks, sizes, strict=True))
@@ -56,14 +66,17 @@ class Return:
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
         """:param stored: the image; None while it has not been read. :raises BlixardError:"""
         core, old = self._ctx.core, self._replaced(state)
+        lost = old if self._fence else None
         fit = restores.fitted(
             state,
             self.spec,
             self._name,
-            old=old,
+            # On another node it keeps the addresses that are valid there.
+            old=old if lost is None else addresses.arrived(state, replace(lost, node=core.node)),
             same=self.uuid == self.backup.uuid,
             discs=self._body.discs,
             taken=frozenset(core.machine.state.volumes),
+            lost_node="" if lost is None else lost.node,
         )
         names = {disk.volume for disk in fit.spec.disks}
         had = () if old is None else [disk.volume for disk in old.spec.disks]
@@ -88,10 +101,13 @@ class Return:
                 backup=self.backup.id,
                 revision=0 if old is None else old.revision,
                 volumes=going,
+                host_is_off=UNSET if lost is None else True,
             ),
         )
         volumes = zip(made.volumes, self.volume_uuids, strict=True)
         self.warnings = fit.warnings
+        if lost is not None:
+            self.warnings += tuple(restores.takeover_warnings(state, lost))
         return c.ImportVm(
             image=image,
             vm=vm,
@@ -134,15 +150,27 @@ class Return:
             if there is not None:
                 being = "is being deleted" if there.deleting else "exists"
                 message = f"VM {self._name} {being}: restore it under a new name, or replace it"
+                message += _if_host_is_dead(state, there)
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
             if (twin := state.vms.get(self.uuid)) is not None:
                 who = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
                 message = f"{who} has that identity, and two cannot: replace it, or restore a copy"
+                message += _if_host_is_dead(state, twin) if state.vm(twin.name) else ""
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="keep_identity")
             return None
         if there is None or (there.uuid, there.owner) != (was.uuid, was.owner):
             message = f"VM {self._name} was deleted, renamed or handed over meanwhile"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="replace")
+        if self._fence is not None:
+            self._fence.check(state, there)
+            restores.check_takeover(
+                state,
+                there,
+                self._ctx.core.node,
+                backup_at_ms=self.backup.created_at_ms,
+                by_id=bool(self._request.backup),
+            )
+            return there
         if reason := rules.why_not_replaced(state, there):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
         if there.node != self._ctx.core.node:
@@ -192,3 +220,13 @@ class Return:
             if one.key not in core.machine.state.images:
                 return one
         raise invalid("new_name", f"its image can be neither {own.key} nor {one.key}: name another")
+
+
+def _if_host_is_dead(state: ClusterState, vm: VmRecord) -> str:
+    """The end of a refusal: how to restore a VM of a silent node with its identity."""
+    if not (silent := why_unknown(state, vm.node)):
+        return ""
+    return (
+        f" ({silent}; if its host is off, 'blixard vm backup restore {vm.name} --replace "
+        "--host-is-off' restores the VM on another node with its identity)"
+    )

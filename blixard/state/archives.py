@@ -31,4 +31,5 @@ def arrival(before: ClusterState, command: c.Command, body: c.ImportVm) -> tuple
     how = body.vm.restoring
     if how is UNSET:
         return audit_words.created(before, command, body)
-    return ("replaced" if how.revision else "created", f"store={how.store}", f"backup={how.backup}")
+    source = (f"store={how.store}", f"backup={how.backup}", *restores.fencing_details(before, body))
+    return ("replaced" if how.revision else "created", *source)

@@ -7,11 +7,13 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.record import Restoring, VmRecord, VmReport
 from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
-from blixard.state import clones, permits, vm_table
+from blixard.state import clones, permits, vm_recoveries, vm_table
 from blixard.state.cluster import ClusterState
+from blixard.state.operation_table import left_there
 from blixard.state.outcome import Refused
+from blixard.state.silence import why_unknown
 
 Step = tuple[ClusterState, str]
 
@@ -27,6 +29,29 @@ def why_not_replaced(state: ClusterState, vm: VmRecord) -> str:
         return (
             f"VM {vm.name} has the snapshots {names}, which would go with its disks: delete them "
             "first, or restore it under another name"
+        )
+    return ""
+
+
+def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
+    """Why a VM whose host is off cannot be restored on `node`; '' if it can.
+
+    The VM's state, snapshots and a pending deletion do not matter: its host cannot change them any
+    more, and keeps the disks as old disks.
+    """
+    if not why_unknown(state, vm.node):
+        return f"node {vm.node} answers: its host is not off"
+    if reason := vm_recoveries.why_resolve_instead(state, vm):
+        return reason
+    operation = left_there(state, vm.uuid, node)
+    if vm.moving is not UNSET:
+        migration = state.operations[vm.moving]
+        if node in {migration.source, migration.target}:
+            operation = migration.id
+    if operation:  # its cleanup would remove the restored files
+        return (
+            f"node {node} has files of VM {vm.name} from migration {operation}: restore the VM on "
+            "another node, or cancel the migration and try again"
         )
     return ""
 
@@ -52,11 +77,34 @@ def make_way(state: ClusterState, body: c.ImportVm) -> ClusterState:
     if how is UNSET or not how.revision:
         return state
     old = replaced(state, body)
+    if how.host_is_off is True:
+        return _taken_over(state, old, body, how)
     if old is None or (old.revision, old.node) != (how.revision, body.vm.node):
         raise Refused(Code.CONFLICT, f"VM {body.vm.name} changed meanwhile")
     if reason := why_not_replaced(state, old):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="replace")
     return without(state, old, how.volumes)
+
+
+def _taken_over(
+    state: ClusterState, old: VmRecord | None, body: c.ImportVm, how: Restoring
+) -> ClusterState:
+    """As `make_way`, for a VM on another node: that node is fenced as in a failover."""
+    if old is None or old.revision != how.revision or old.node == body.vm.node:
+        raise Refused(Code.CONFLICT, f"VM {body.vm.name} changed meanwhile")
+    if reason := why_not_taken_over(state, old, body.vm.node):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="replace")
+    names = [d.volume for d in old.spec.disks if state.volumes[d.volume].uuid in how.volumes]
+    state = vm_recoveries.fenced(state, old, names, f"VM {old.name} was restored from a backup")
+    return without(state, state.vms[old.uuid], how.volumes)
+
+
+def fencing_details(before: ClusterState, body: c.ImportVm) -> tuple[str, ...]:
+    """For the audit log: the host that was said to be off, and where the VM goes."""
+    how, old = body.vm.restoring, replaced(before, body)
+    if how is UNSET or how.host_is_off is not True or old is None:
+        return ()
+    return (f"host_is_off={old.node}", f"to={body.vm.node}")
 
 
 def carried_on(state: ClusterState, old: VmRecord) -> ClusterState:
@@ -75,7 +123,7 @@ def carried_on(state: ClusterState, old: VmRecord) -> ClusterState:
             report=VmReport(power_generation=old.power_generation),
             created_at_ms=old.created_at_ms,
             platform=old.platform,
-            epoch=old.epoch,
+            epoch=old.epoch if new.node == old.node else old.permit_epoch + 1,
             home=old.home,
             recovery=old.recovery,
         ),

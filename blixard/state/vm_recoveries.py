@@ -17,7 +17,7 @@ from blixard.model.errors import Code
 from blixard.model.operation import OperationState
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
-from blixard.model.vm import Power, VmState
+from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
 from blixard.state import (
     addresses,
@@ -67,11 +67,16 @@ def why_not_recovered(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -
     """Why a VM cannot start from any copy as things are; '' where it can."""
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
+    if vm.moving is not UNSET and not host_is_off:
+        return permits.why_busy(state, vm)
+    return why_resolve_instead(state, vm)
+
+
+def why_resolve_instead(state: ClusterState, vm: VmRecord) -> str:
+    """That the VM of a dead host is complete on the target of a migration; '' if it is not."""
     if vm.moving is UNSET:
         return ""
     one = state.operations[vm.moving]
-    if not host_is_off:
-        return permits.why_busy(state, vm)
     if one.arrived is True and one.source == vm.node and not why_unknown(state, one.target):
         return (
             f"node {one.target} has VM {vm.name} whole, from a move that it waits to finish: "
@@ -120,12 +125,11 @@ def outlives_node(vm: VmRecord) -> bool:
 
 def as_recovered(state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: Power) -> VmRecord:
     """The VM's record on the node that has this copy, with what is in it and what is at hand."""
-    disks = tuple(one for one in vm.spec.disks if state.volumes[one.volume].uuid in copy.volumes)
-    spec = replace(vm.spec, disks=disks)
+    spec = replace(vm.spec, disks=_replicated_disks(state, vm, copy))
     cdrom, drivers = vm.cdrom_sha256, vm.drivers_sha256
-    if cdrom is not UNSET and not _is_at_hand(state, cdrom, vm.node):
+    if cdrom is not UNSET and not is_at_hand(state, cdrom, vm.node):
         spec, cdrom = replace(spec, cdrom=""), UNSET
-    if drivers is not UNSET and not _is_at_hand(state, drivers, vm.node):
+    if drivers is not UNSET and not is_at_hand(state, drivers, vm.node):
         spec, drivers = replace(spec, drivers=""), UNSET
     epoch = vm.permit_epoch + 1
     return replace(
@@ -152,7 +156,15 @@ def as_recovered(state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: 
     )
 
 
-def _is_at_hand(state: ClusterState, sha256: str, lost: str) -> bool:
+def _replicated_disks(
+    state: ClusterState, vm: VmRecord, replica: StandbyRecord
+) -> tuple[DiskSpec, ...]:
+    """The VM's volumes that are in the replica."""
+    disks = vm.spec.disks
+    return tuple(disk for disk in disks if state.volumes[disk.volume].uuid in replica.volumes)
+
+
+def is_at_hand(state: ClusterState, sha256: str, lost: str) -> bool:
     """Whether a content is whole on some other node that answers."""
     nodes = {node for image in state.images_of_content(sha256) for node in image.sources}
     return any(node != lost and not why_unknown(state, node) for node in nodes)
@@ -162,6 +174,20 @@ def _with_recovered(
     state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: Power
 ) -> ClusterState:
     """The one rule by which a VM, the volumes in its copy and the permit go to the copy's node."""
+    names = [disk.volume for disk in _replicated_disks(state, vm, copy)]
+    state = fenced(state, vm, names, f"VM {vm.name} was recovered from its copy")
+    new = as_recovered(state, state.vms[vm.uuid], copy, power)
+    return vm_table.put(_with_volumes(state, names, copy.node), addresses.arrived(state, new))
+
+
+def fenced(state: ClusterState, vm: VmRecord, volumes: Sequence[str], why: str) -> ClusterState:
+    """The state in which the VM's node must stop the guest and keep its disks as old disks.
+
+    The caller gives the VM to another node, with the next epoch of the run permit.
+
+    :param volumes: the names of the volumes that the VM gets on its new node.
+    :param why: the message of a migration that fails by this.
+    """
     keepers = [vm.node]
     if vm.moving is not UNSET:
         one = state.operations[vm.moving]
@@ -170,13 +196,11 @@ def _with_recovered(
             keepers.append(one.source)
         elif one.arrived is True:
             keepers.append(one.target)
-        state = operations.given_up(state, one, f"VM {vm.name} was recovered from its copy")
+        state = operations.given_up(state, one, why)
     vm = state.vms[vm.uuid]
-    new = as_recovered(state, vm, copy, power)
-    names = [disk.volume for disk in new.spec.disks]
     for node in keepers:
-        state = old_disks.left(operations.not_to_be_tidied(state, vm.uuid, node), vm, node, names)
-    return vm_table.put(_with_volumes(state, names, copy.node), addresses.arrived(state, new))
+        state = old_disks.left(operations.not_to_be_tidied(state, vm.uuid, node), vm, node, volumes)
+    return state
 
 
 def _with_volumes(state: ClusterState, names: Sequence[str], node: str) -> ClusterState:

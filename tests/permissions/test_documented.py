@@ -128,6 +128,8 @@ PROMISES = {
     "Only admins say that a host is off": TABLE,
     "is judged on both nodes like a move": "state/test_vm_recoveries.py"
     "::test_the_audit_log_and_the_policies_hear_of_both_nodes",
+    "needs that right as well": "backups/test_fenced_restores.py"
+    "::test_host_is_off_takes_an_admin_and_a_vm_to_replace",
     "Old disks are listed for": "state/test_vm_recoveries.py"
     "::test_an_old_disk_stays_until_its_node_has_removed_it",
     "Emptying a node is judged VM by VM": DRAINS,

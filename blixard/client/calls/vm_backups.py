@@ -85,6 +85,8 @@ class VmBackupCalls(Calls):
         power: Power | None = None,
         tenant: str = "",
         dry_run: bool = False,
+        host_is_off: bool = False,
+        from_node: str = "",
         progress: Progress | None = None,
     ) -> Vm:
         """Make a VM from a backup of `name`: the one with that id, or the newest.
@@ -92,6 +94,9 @@ class VmBackupCalls(Calls):
         It is a new VM, called `new_name` or as before; `keep_identity` gives it the old UUID, MACs
         and addresses. With `replace`, a VM of that name which is off gets the disks and the
         definition instead. `wait_vm` tells when it is made.
+
+        :param host_is_off: with `replace`: the VM's host is off, and the VM comes back on `node`.
+        :param from_node: the node of that host; a VM that is on another one is not replaced.
         """
         request = r.RestoreVmRequest(
             name=name,
@@ -106,6 +111,8 @@ class VmBackupCalls(Calls):
             power=power,
             tenant=tenant,
             dry_run=dry_run,
+            host_is_off=host_is_off,
+            from_node=from_node,
         )
         vm = None
         async with aclosing(self._items(request, r.RestoreVmProgress)) as items:

@@ -92,6 +92,9 @@ class RestoreVmRequest(Value, frozen=True):
     is off gets the disks and the definition instead. `keep_identity` gives a new VM the old UUID,
     which is its cloud-init instance too, and the old MACs, addresses and forwarded ports. `tenant`
     is whose a new VM is; empty: the backup's. `networks` are as in ImportVmRequest.
+
+    `host_is_off`, with `replace`: the host of the VM to replace is off, and the VM comes back on
+    `node`. `from_node` names that host; the restore is refused if the VM is on another one.
     """
 
     name: str = ""
@@ -106,6 +109,8 @@ class RestoreVmRequest(Value, frozen=True):
     power: Power | None = None
     tenant: str = ""
     dry_run: bool = False
+    host_is_off: bool = False
+    from_node: str = ""
 
 
 class RestoreVmProgress(Value, frozen=True):

@@ -495,6 +495,8 @@ BACKUP = {
         backup={"type": "list", "elements": "str"},
         new_name={"type": "str"},
         replace={"type": "bool", "default": False},
+        host_is_off={"type": "bool", "default": False},
+        from_node={"type": "str"},
         keep_identity={"type": "bool", "default": False},
         without_user_data={"type": "bool", "default": False},
         **{option: _ARRIVING[option] for option in ("networks", "tenant", "start")},
@@ -503,7 +505,7 @@ BACKUP = {
         **_WAITING,
     ),
     "mutually_exclusive": [("name", "labels", "all")],
-    "required_if": [("state", "absent", ("backup",)), ("state", "restored", ("name",))],
+    "required_if": [("state", "absent", ("backup",)), ("state", "restored", ("name",)), ("host_is_off", True, ("from_node",))],
 }
 
 BACKUP_INFO = {

@@ -28,7 +28,7 @@ _OF_STATE = {
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "new_name", "replace", "keep_identity", "without_user_data"),
-        *("networks", "tenant", "start"),
+        *("networks", "tenant", "start", "host_is_off", "from_node"),
     ),
     "initialized": ("node",),
 }
@@ -191,9 +191,15 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
     if len(ids) > 1:
         raise ApiError("invalid_argument", "a VM is restored from one backup", field="backup")
     old = find(client, name)
+    if params["host_is_off"] and not params["replace"]:
+        raise ApiError("invalid_argument", "needs replace: it is about the host of the VM to replace", field="host_is_off")
     if old is not None and not params["replace"]:
         return {"changed": False, "vm": old, "msg": f"vm {name} exists already, and is left as it is"}
+    if old is not None and params["host_is_off"] and old["node"] != params["from_node"]:
+        return {"changed": False, "vm": old, "msg": f"vm {name} is on {old['node']}, and is left as it is"}
     request = dict(_place(params), backup=ids[0], networks=params["networks"] or [], dry_run=check_mode)
+    if params["host_is_off"] or params["from_node"]:
+        request.update(host_is_off=params["host_is_off"], from_node=params["from_node"])
     request.update({option: params[option] or "" for option in ("name", "new_name", "tenant")})
     request.update({option: params[option] for option in ("replace", "keep_identity", "without_user_data")})
     request["power"] = "running" if params["start"] else "stopped"
@@ -201,7 +207,7 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         last = client.final("VmService/RestoreVm", request, SILENCE_SECONDS)
     except ApiError as error:
         is_on = old is not None and old["status"]["state"] != "stopped" and error.code == "failed_precondition"
-        if not check_mode or not is_on:
+        if not check_mode or not is_on or params["host_is_off"] or error.field == "host_is_off":
             raise
         warning = f"vm {name}: {error.for_task()}. Check mode takes it that a task before this one stops it"
         last = {"vm": old, "backup": ids[0] or "the newest", "warnings": [warning]}

@@ -53,6 +53,17 @@ options:
       - It has to be off, and without snapshots.
     type: bool
     default: false
+  host_is_off:
+    description:
+      - With O(replace), says that the host of O(from_node) is off. If it is not, the VM runs twice.
+      - The VM comes back on O(node) with its UUID, MACs and volume names. This takes the role admin.
+    type: bool
+    default: false
+    version_added: "0.11.0"
+  from_node:
+    description: The node that has failed. A VM that is on another one is left alone, so the task can be repeated.
+    type: str
+    version_added: "0.11.0"
   keep_identity:
     description: A new VM gets the UUID, the cloud-init instance and the addresses of the old one, which has to be gone.
     type: bool
