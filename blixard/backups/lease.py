@@ -9,15 +9,14 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from enum import StrEnum
-from pathlib import Path
 
 from blixard.backups import directory as files
 from blixard.backups.directory import Directory
+from blixard.backups.store_io.path import StorePath
 from blixard.model.errors import BlixardError, Code
 
 RENEW_SECONDS = 60.0
@@ -50,7 +49,7 @@ class Lease:
         files.make(directory.work)
         held.add(self.name)
         try:
-            self._path.mkdir(mode=0o700)
+            self._path.mkdir()
             self._renew()
         except BaseException:
             self.release()
@@ -64,25 +63,25 @@ class Lease:
 
     def release(self) -> None:
         """Give it up; what cannot be removed now expires."""
-        shutil.rmtree(self._path, ignore_errors=True)
+        self._path.remove_tree()
         self._held.discard(self.name)
 
-    def publish(self, path: Path, parts: Iterable[bytes | bytearray]) -> None:
+    def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
         """Have a file appear whole, and durably."""
         draft = self._path / "draft"
         try:
-            files.write(draft, parts)
+            draft.create(parts)
             place = self._directory.path
-            for part in path.parent.relative_to(place).parts:
+            for part in path.parent.location.relative_to(place.location).parts:
                 files.make(place := place / part)
             draft.rename(path)
         except OSError:
             self._check()
             draft.unlink(missing_ok=True)
             raise
-        files.sync(path.parent)
+        path.parent.sync()
 
-    def remove(self, path: Path) -> None:
+    def remove(self, path: StorePath) -> None:
         """Remove a file, if it is there."""
         gone = self._path / f"gone-{path.name}"
         try:
@@ -96,9 +95,9 @@ class Lease:
         """The other leases for a purpose; those whose holders are dead are removed."""
         self._check()
         self._renew()
-        now = (self._path / _ALIVE).stat().st_mtime  # by the clock that dates the others too
+        now = (self._path / _ALIVE).lstat().st_mtime  # by the clock that dates the others too
         found = set()
-        for name in files.names(self._directory.work):
+        for name in self._directory.work.names():
             if name == self.name or (match := _LEASE.fullmatch(name)) is None:
                 continue
             crashed = match[2] == self._owner and name not in self._held
@@ -118,11 +117,11 @@ class Lease:
         work = self._directory.work
         with suppress(FileNotFoundError):
             (work / name).rename(work / ended)
-        shutil.rmtree(work / ended, ignore_errors=True)
+        (work / ended).remove_tree()
 
     def _renew(self) -> None:
         self._renewed = time.monotonic()
-        (self._path / _ALIVE).touch(mode=0o600)
+        (self._path / _ALIVE).touch()
 
     def _check(self) -> None:
         if not self._path.is_dir():

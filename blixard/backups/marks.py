@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from pathlib import Path
 
 from blixard.backups import directory as files
 from blixard.backups.directory import PACK, Directory
 from blixard.backups.lease import Lease
 from blixard.backups.packs import Damaged
+from blixard.backups.store_io.path import StorePath
 
 _RETIRED = re.compile(r"retired-([0-9a-f]{16})")
 _DAMAGED = "damaged-"
@@ -23,7 +23,7 @@ _BYTES_MAX = 64 << 20
 
 def damaged(directory: Directory) -> set[str]:
     """The packs in which somebody has found damage."""
-    names = files.names(directory.work)
+    names = directory.work.names()
     return {name.removeprefix(_DAMAGED) for name in names if name.startswith(_DAMAGED)}
 
 
@@ -31,17 +31,17 @@ def note_damage(directory: Directory, pack: str) -> None:
     """So that the next backup writes its pieces anew. A store that is read-only gets none."""
     with suppress(OSError):
         files.make(directory.work)
-        files.write(damage_path(directory, pack), ())
+        damage_path(directory, pack).create(())
 
 
-def damage_path(directory: Directory, pack: str) -> Path:
+def damage_path(directory: Directory, pack: str) -> StorePath:
     """The mark of a damaged pack."""
     return directory.work / f"{_DAMAGED}{pack}"
 
 
 def retired(directory: Directory) -> dict[str, set[str]]:
     """The packs of each mark, by its token."""
-    found = (_RETIRED.fullmatch(name) for name in files.names(directory.work))
+    found = (_RETIRED.fullmatch(name) for name in directory.work.names())
     return {
         match[1]: set(filter(PACK.fullmatch, _lines(directory.work / match[0]) or ()))
         for match in found
@@ -72,9 +72,8 @@ def lift(directory: Directory, lease: Lease, token: str) -> None:
         lease.remove(directory.work / f"{kind}-{token}")
 
 
-def _lines(path: Path) -> set[str] | None:
+def _lines(path: StorePath) -> set[str] | None:
     try:
-        with files.reading(path) as file:
-            return set(file.read(_BYTES_MAX).decode("ascii", "replace").split())
+        return set(path.read(_BYTES_MAX).decode("ascii", "replace").split())
     except (FileNotFoundError, Damaged):
         return None

@@ -6,17 +6,20 @@ import errno
 import os
 import time
 from collections.abc import Collection, Mapping, Sequence
+from itertools import groupby
 
-from blixard.backups import directory as files
 from blixard.backups import marks, packs
 from blixard.backups.directory import Directory
 from blixard.backups.index import Index
 from blixard.backups.lease import Lease
 from blixard.backups.packs import Damaged, Entry, Pack
+from blixard.backups.store_io.path import StoreFile
 
 SPARE_BYTES = 8 << 20
 """Left free by who writes: to delete a backup takes some room first."""
 _OPEN_MAX = 16
+_READ_AT_ONCE = 64
+"""Pieces in one request to the IO process: 4 MiB at most."""
 _LOOK_AGAIN_SECONDS = 5.0
 _GONE = {errno.ENOENT, errno.ESTALE}
 
@@ -36,14 +39,14 @@ class Pieces:
         self.spare_bytes = SPARE_BYTES
         self._counted_on: set[str] = set()
         self._pack, self._packs_written = Pack(), 0
-        self._open: dict[str, int] = {}
+        self._open: dict[str, StoreFile] = {}
         self._looked_in_vain = -_LOOK_AGAIN_SECONDS
         self.look()
 
     def close(self) -> None:
         """What was not flushed is lost."""
         while self._open:
-            os.close(self._open.popitem()[1])
+            self._open.popitem()[1].close()
 
     def look(self) -> None:
         """See which packs there are now."""
@@ -137,16 +140,29 @@ class Pieces:
         """Those of them that can be read from these packs."""
         found: dict[bytes, bytes] = {}
         places = (place for place in self.index.find(digests) if place[0] in among)
-        for pack, entry in sorted(places, key=self._order):
-            if entry.digest not in found and (piece := self.piece_at(pack, entry)) is not None:
-                found[entry.digest] = piece
+        for pack, group in groupby(sorted(places, key=self._order), key=lambda place: place[0]):
+            found |= self.read_pack(
+                pack, [entry for _, entry in group if entry.digest not in found]
+            )
+        return found
+
+    def read_pack(self, pack: str, entries: Sequence[Entry]) -> dict[bytes, bytes]:
+        """Read pieces from one pack. Those that are gone or damaged are left out."""
+        found: dict[bytes, bytes] = {}
+        for start in range(0, len(entries), _READ_AT_ONCE):
+            batch = entries[start : start + _READ_AT_ONCE]
+            try:
+                found |= self._read_checked(pack, batch)
+            except (OSError, Damaged):  # find out which pieces are affected
+                for entry in batch:
+                    if (piece := self.piece_at(pack, entry)) is not None:
+                        found[entry.digest] = piece
         return found
 
     def piece_at(self, pack: str, entry: Entry) -> bytes | None:
         """None where it is gone or damaged."""
-        self._directory.tick()
         try:
-            return packs.unpacked(entry, os.pread(self._fd(pack), entry.length, entry.offset))
+            return self._read_checked(pack, [entry])[entry.digest]
         except OSError as error:
             if error.errno in _GONE:
                 return None
@@ -161,9 +177,17 @@ class Pieces:
     def _order(self, place: tuple[str, Entry]) -> tuple[bool, str, int]:
         return place[0] not in self.sound, place[0], place[1].offset
 
-    def _fd(self, pack: str) -> int:
+    def _read_checked(self, pack: str, entries: Sequence[Entry]) -> dict[bytes, bytes]:
+        self._directory.tick()
+        stored = self._file(pack).read_ranges([(entry.offset, entry.length) for entry in entries])
+        return {
+            entry.digest: packs.unpacked(entry, data)
+            for entry, data in zip(entries, stored, strict=True)
+        }
+
+    def _file(self, pack: str) -> StoreFile:
         if pack not in self._open:
             if len(self._open) >= _OPEN_MAX:
-                os.close(self._open.pop(next(iter(self._open))))
-            self._open[pack] = files.opened(self._directory.pack_path(pack))
+                self._open.pop(next(iter(self._open))).close()
+            self._open[pack] = self._directory.pack_path(pack).open()
         return self._open[pack]

@@ -159,10 +159,10 @@ class Pruning:
         for at in range(0, len(entries), _AT_ONCE):
             some = entries[at : at + _AT_ONCE]
             elsewhere = pieces.read_from(pieces.sound, [entry.digest for entry in some])
-            for entry in some:
-                if entry.digest not in elsewhere:
-                    if (piece := pieces.piece_at(pack, entry)) is None:
-                        whole = False  # it stays: a later backup may bring the piece again
-                    else:
-                        pieces.put(entry.digest, piece)
+            wanted = [entry for entry in some if entry.digest not in elsewhere]
+            found = pieces.read_pack(pack, wanted)
+            for digest, piece in found.items():
+                pieces.put(digest, piece)
+            if any(entry.digest not in found for entry in wanted):
+                whole = False  # it stays: a later backup may bring the piece again
         return whole

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import random
+import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -13,15 +14,17 @@ from blixard.backups import directory as files
 from blixard.backups.lease import Purpose
 from blixard.backups.manifest import Content
 from blixard.backups.pruning import Freed, Pruning
+from blixard.backups.store_io.path import Connection, StorePath
+from blixard.backups.store_io.process import IoProcess
 from blixard.backups.visit import Store, Visit, silent
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.validate import shown
 from blixard.model.vm_backup import VmBackupStore
 
 VISITS_MAX = 64
-"""To one store at a time. Each has a thread, which a mount that hangs keeps."""
+"""To one store at a time. Each has a thread here and one in the store's IO process."""
 AT_ONCE = 4
-"""Backups that a node takes at a time; others wait."""
+"""Backups that a node takes at a time into one store, so a hung store delays no other."""
 PRUNE_TRIES = 20
 
 
@@ -31,6 +34,7 @@ class Stores:
     :param indexes: the directory for what it remembers of them.
     :param owner: says who it is among all nodes of all clusters.
     :param old_keys: files with the keys that other clusters sealed user-data with.
+    :param on_failure: is told of a defect in a background task.
     """
 
     def __init__(
@@ -39,6 +43,7 @@ class Stores:
         *,
         indexes: Path,
         owner: Callable[[], str],
+        on_failure: Callable[[BaseException], None],
         old_keys: Sequence[Path] = (),
     ) -> None:
         self.paths, self.old_keys = paths, old_keys
@@ -46,7 +51,8 @@ class Stores:
         self._visits: dict[str, set[Visit]] = {name: set() for name in paths}
         self._held: set[str] = set()
         self._pruning = {name: asyncio.Lock() for name in paths}
-        self.places = asyncio.Semaphore(AT_ONCE)
+        self._processes = {name: IoProcess(name, on_failure) for name in paths}
+        self.places = {name: asyncio.Semaphore(AT_ONCE) for name in paths}
         self.images: dict[str, Content] = {}
         """What images were found to be made of, by their SHA-256."""
 
@@ -83,13 +89,21 @@ class Stores:
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
         index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
-        visit = Visit(Store(name, self.paths[name], index if indexed else None, owner, self._held))
+        ours, theirs = socket.socketpair()
+        root = StorePath(self.paths[name], Connection(ours))
+        visit = Visit(Store(name, root, index if indexed else None, owner, self._held))
         visits.add(visit)
         visit.ended.add_done_callback(lambda _: visits.discard(visit))
         try:
+            with theirs:
+                await self._processes[name].attach(theirs)
             yield visit
         finally:
             await visit.leave()
+
+    async def close(self) -> None:
+        """End the IO processes. A hung store does not delay this."""
+        await asyncio.gather(*(process.close() for process in self._processes.values()))
 
     async def initialise(self, name: str) -> bool:
         """Make the directory a store; whether it was none. :raises BlixardError:"""

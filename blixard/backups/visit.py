@@ -1,7 +1,7 @@
 """One piece of work in a store, with a thread of its own.
 
-A mount that hangs keeps that thread for as long as it likes, and nothing else: no call to it is
-made on the event loop or in a shared thread, and nobody waits for its end.
+The thread hashes and compresses, and leaves all file operations to the store's IO process (see
+`store_io`). While a mount hangs, the thread waits on its socket, and nothing waits for the thread.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ from blixard.backups.directory import Directory
 from blixard.backups.index import Index
 from blixard.backups.lease import RENEW_SECONDS, Lease, Purpose
 from blixard.backups.pieces import Pieces
+from blixard.backups.store_io.path import StorePath
+from blixard.backups.store_io.protocol import Disconnected
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
@@ -46,7 +48,7 @@ class Store:
     """
 
     def __init__(
-        self, name: str, path: Path, index_path: Path | None, owner: str, held: set[str]
+        self, name: str, path: StorePath, index_path: Path | None, owner: str, held: set[str]
     ) -> None:
         self.name, self.path, self.index_path = name, path, index_path
         self._owner, self._held = owner, held
@@ -108,6 +110,7 @@ class Store:
         with suppress(OSError, sqlite3.Error):
             self._stack.close()
         self.release()
+        self.path.connection.close()
 
     def _pieces(self) -> Pieces:
         directory = self.directory
@@ -218,13 +221,16 @@ class Visit:
         return found
 
 
-def silent(name: str, path: Path) -> BlixardError:
+def silent(name: str, path: Path | StorePath) -> BlixardError:
     """That a store hangs."""
     message = f"backup store {name} ({path}) does not answer: look at its mount, and its server"
     return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
 
 
-def _of_file_system(name: str, path: Path, error: OSError) -> BlixardError:
+def _of_file_system(name: str, path: StorePath, error: OSError) -> BlixardError:
+    if isinstance(error, Disconnected):
+        message = f"the IO process of backup store {name} ended during this work: try again"
+        return BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
     if error.errno in {errno.ENOSPC, errno.EDQUOT}:
         message = f"backup store {name} ({path}) is full: delete backups, or give it more room"
         return BlixardError(Code.RESOURCE_EXHAUSTED, message, field="store")

@@ -171,6 +171,7 @@ class Node:
         self._arrivals: Arrivals | None = None
         self._images: ImageLoop | None = None
         self._schedules: ScheduleLoop | None = None
+        self._backups = backup_stores(settings, lambda: self.state.cluster_id, on_failure)
         self._tasks: list[asyncio.Task[None]] = []
         self._secrets: SecretBox | None = None
         self._guests = GuestAccess(lambda: self.reason)
@@ -343,6 +344,7 @@ class Node:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._audit_writer.close)
             stack.push_async_callback(self.consensus.stop)
+            stack.push_async_callback(self._backups.close)
             stack.push_async_callback(self._end_tasks)
             stack.push_async_callback(self._presence.close)
             guests = self._guests
@@ -474,7 +476,7 @@ class Node:
             why_not_live=self._guests.why_not_live,
             end_guest=self._guests.end_guest,
             admit_guest=self._guests.admit,
-            backups=backup_stores(self.settings, lambda: self._machine.state.cluster_id),
+            backups=self._backups,
             checkpoints=self._guests.ready_backend,
         )
 

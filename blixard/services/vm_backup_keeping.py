@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from blixard.backups import directory as files
 from blixard.backups.manifest import Label, label_of
 from blixard.backups.packs import Damaged
 from blixard.backups.pruning import Freed
@@ -68,5 +67,5 @@ def _delete(store: Store, labels: Sequence[Label]) -> int:
         except FileNotFoundError:
             continue
     if size:
-        files.sync(paths[0].parent)
+        paths[0].parent.sync()
     return size

@@ -80,7 +80,7 @@ async def take_backup(
     stores = core.backups
     store = stores.named(store)
     turn = _taking.setdefault((id(stores), store, uuid), asyncio.Lock())
-    async with turn, stores.places, stores.visit(store) as visit:
+    async with turn, stores.places[store], stores.visit(store) as visit:
         taking = _Taking(core, uuid, visit, progress or (lambda done, total: None))
         try:
             taken = await taking.run(backup_id, schedule, full=full)

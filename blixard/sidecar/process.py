@@ -23,6 +23,8 @@ _log = structlog.get_logger(__name__)
 
 ENDING_SECONDS = 45.0
 """After this it is killed. What arrived of an image is hashed again then."""
+ABANDON_SECONDS = 1.0
+"""How long to wait for the end of a sidecar that may hang."""
 
 
 @dataclass(frozen=True)
@@ -32,11 +34,14 @@ class Kind(Generic[Heard]):
     :param module: what is run; it gets the number of its socket to the daemon.
     :param name: for people.
     :param heard: reads what it says.
+    :param may_hang: it works on a mount that can block it in the kernel, where even SIGKILL has no
+        effect. Such a sidecar must have nothing to finish: it is abandoned if it does not end.
     """
 
     module: str
     name: str
     heard: msgspec.msgpack.Decoder[Heard]
+    may_hang: bool = False
 
 
 class Sidecar(Generic[Heard]):
@@ -100,18 +105,23 @@ class Sidecar(Generic[Heard]):
     def let_go(self) -> None:
         """Have it end, once it has left in order what it works on."""
         self.is_let_go = True
+        # A process that is stuck never closes its end, so `hear` must not wait for that.
         with suppress(OSError):  # it has ended
-            self._control.shutdown(socket.SHUT_WR)
+            self._control.shutdown(socket.SHUT_RDWR if self.kind.may_hang else socket.SHUT_WR)
 
-    async def ended(self) -> int:
-        """Wait for its end: its exit code."""
+    async def ended(self) -> int | None:
+        """Wait for its end: its exit code, or None if it was abandoned."""
         async with self._writing:  # who waits for room learns first that there will be none
             self._control.close()
         try:
-            async with asyncio.timeout(ENDING_SECONDS):
+            async with asyncio.timeout(ABANDON_SECONDS if self.kind.may_hang else ENDING_SECONDS):
                 return await self._process.wait()
         except TimeoutError:
-            self._process.kill()
+            with suppress(ProcessLookupError):
+                self._process.kill()
+            if self.kind.may_hang:
+                _log.warning(f"{self.kind.name} has not ended: it is left behind", pid=self.pid)
+                return None
             return await self._process.wait()
 
 

@@ -131,6 +131,9 @@ def killing(real):
     return call
 for name in ("rename", "link", "unlink", "mkdir"):
     setattr(os, name, killing(getattr(os, name)))
+from blixard.backups.store_io.path import StorePath
+for name in ("rename", "unlink", "mkdir", "remove_tree"):
+    setattr(StorePath, name, killing(getattr(StorePath, name)))
 import blixard.backups.packs, blixard.vm.staging
 blixard.backups.packs.PACK_BYTES, blixard.vm.staging.STALE_SECONDS = 200_000, 0
 """

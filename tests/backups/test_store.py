@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import random
 import shutil
+import socket
 import struct
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -18,6 +20,8 @@ from blixard.backups.lease import Purpose
 from blixard.backups.manifest import Body, Content, Manifest
 from blixard.backups.packs import Damaged
 from blixard.backups.pruning import Freed
+from blixard.backups.store_io.path import Connection, StorePath
+from blixard.backups.store_io.server import serve
 from blixard.backups.stores import _pruned
 from blixard.backups.verifying import Verifier
 from blixard.backups.visit import Store
@@ -37,12 +41,15 @@ class Shared:
         self.root, self.path = root, root / "store"
         self.opened: list[Store] = []
         self._held: dict[int, set[str]] = {}
-        directory.initialise(self.path)
+        directory.initialise(self.visit().path)
 
     def visit(self, node: int = 0, *, indexed: bool = True) -> Store:
         index = self.root / f"{node}.db" if indexed else None
         held = self._held.setdefault(node, set())
-        self.opened.append(Store("nas", self.path, index, f"{node:08x}", held))
+        ours, theirs = socket.socketpair()
+        threading.Thread(target=serve, args=[theirs], daemon=True).start()
+        root = StorePath(self.path, Connection(ours))
+        self.opened.append(Store("nas", root, index, f"{node:08x}", held))
         return self.opened[-1]
 
     def begin(self, seeds: range | list[int], node: int = 0) -> Callable[[], Manifest]:
@@ -306,7 +313,7 @@ def test_a_newer_format_is_left_alone(shared: Shared) -> None:
     (shared.path / directory.MARKER).write_text('{"format": 2, "id": "0123456789ab", "new": 1}')
     with pytest.raises(BlixardError, match="has format 2, and this version reads 1"):
         shared.prune()
-    assert not directory.initialise(shared.path)
+    assert not directory.initialise(shared.visit().path)
     shutil.rmtree(shared.path)
     with pytest.raises(FileNotFoundError):
-        directory.initialise(shared.path / "below" / "a mount")
+        directory.initialise(shared.visit().path / "below" / "a mount")

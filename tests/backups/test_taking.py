@@ -7,12 +7,12 @@ import errno
 import os
 import shutil
 import threading
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from blixard.backups import contents, directory, visit
+from blixard.backups.store_io.path import StorePath
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
@@ -184,9 +184,9 @@ async def test_a_full_disk_at_any_write_leaves_no_backup(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.backups.packs.PACK_BYTES", 2 * BLOCK)
-    write, left = directory.write, 0
+    write, left = StorePath.create, 0
 
-    def filling(path: Path, parts: Any) -> None:
+    def filling(path: StorePath, parts: Any) -> None:
         nonlocal left
         left -= 1
         if left < 0:
@@ -194,7 +194,7 @@ async def test_a_full_disk_at_any_write_leaves_no_backup(
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         write(path, parts)
 
-    monkeypatch.setattr(directory, "write", filling)
+    monkeypatch.setattr(StorePath, "create", filling)
     for allowed in range(20):
         left = allowed
         try:

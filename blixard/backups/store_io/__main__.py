@@ -1,0 +1,51 @@
+"""`python -m blixard.backups.store_io FD`, where FD is the control socket to the daemon.
+
+Each connection gets a thread, so the main thread never touches the store and always notices that
+the daemon has ended. The process keeps the daemon's user and capabilities, because the store's
+directory may belong to any user. It parses nothing that it reads from the store.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import socket
+import sys
+import threading
+from contextlib import suppress
+
+import msgspec
+
+from blixard.backups.store_io.protocol import Connect
+from blixard.backups.store_io.server import serve
+from blixard.sidecar.messages import Idle, encode, hear
+
+IDLE_SECONDS = 30.0
+
+
+def main() -> None:
+    """Serve connections until the daemon closes the control socket."""
+    # The service manager or a terminal signals all processes, but the daemon still has leases to
+    # release when it stops.
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    control = socket.socket(fileno=int(sys.argv[1]))
+    decode = msgspec.msgpack.Decoder(Connect).decode
+    poller = select.poll()
+    poller.register(control, select.POLLIN)
+    while True:
+        if not poller.poll(IDLE_SECONDS * 1000):
+            if threading.active_count() == 1:
+                with suppress(ConnectionError):
+                    control.send(encode(Idle()))
+            continue
+        message, connections = hear(control, decode)
+        if message is None:
+            os._exit(0)  # without waiting for threads that a hung mount has blocked
+        for fd in connections:
+            threading.Thread(target=serve, args=[socket.socket(fileno=fd)], daemon=True).start()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,189 @@
+"""Paths and open files of a store, as the daemon uses them. Every operation blocks.
+
+The operations wait on a socket and never on the store's mount. They raise the OSError that the
+system call raised in the IO process, or `Disconnected` if that process has ended.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import stat
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import PurePath
+from typing import NamedTuple
+
+from blixard.backups.packs import Damaged
+from blixard.backups.store_io import protocol
+from blixard.backups.store_io.protocol import Operation, Reply, Request
+
+
+class Connection:
+    """A socket to the IO process, for one thread."""
+
+    def __init__(self, stream: socket.socket) -> None:
+        self._stream = stream
+
+    def call(
+        self, request: Request, payload: Sequence[bytes | bytearray] = ()
+    ) -> tuple[Reply, list[bytes]]:
+        """The reply, and the data of each range that was read."""
+        protocol.send(self._stream, request, payload)
+        reply, payload_bytes = protocol.receive(self._stream, Reply)
+        if reply.errno:
+            raise OSError(reply.errno, os.strerror(reply.errno), os.fsdecode(request.path))
+        lengths = reply.numbers if request.operation is Operation.READ else ()
+        assert sum(lengths) == payload_bytes
+        return reply, [protocol.receive_bytes(self._stream, length) for length in lengths]
+
+    def close(self) -> None:
+        """The IO process then closes the files that are still open."""
+        self._stream.close()
+
+
+class Stat(NamedTuple):
+    """The fields of `os.stat_result` that are needed here."""
+
+    st_size: int
+    st_mtime: int
+    st_mode: int
+
+
+@dataclass(frozen=True)
+class StorePath:
+    """A path in a store, with methods like those of `pathlib.Path`.
+
+    It is deliberately no `os.PathLike`, so it cannot reach a system call in the daemon.
+    """
+
+    location: PurePath
+    connection: Connection = field(compare=False)
+
+    def __str__(self) -> str:
+        return str(self.location)
+
+    def __truediv__(self, name: str) -> StorePath:
+        return StorePath(self.location / name, self.connection)
+
+    @property
+    def name(self) -> str:
+        """The last component."""
+        return self.location.name
+
+    @property
+    def parent(self) -> StorePath:
+        """The directory that contains it."""
+        return StorePath(self.location.parent, self.connection)
+
+    def names(self) -> list[str]:
+        """The entries of a directory; none if it is missing, as after a copy of an empty one."""
+        try:
+            return [os.fsdecode(name) for name in self._call(Operation.LIST).names]
+        except FileNotFoundError:
+            return []
+
+    def sizes(self, names: Sequence[str]) -> dict[str, int]:
+        """The sizes of these entries of a directory. Missing entries are left out."""
+        sizes = self._call(Operation.SIZES, names).numbers
+        return {name: size for name, size in zip(names, sizes, strict=True) if size >= 0}
+
+    def lstat(self) -> Stat:
+        """Does not follow a symbolic link."""
+        return Stat(*self._call(Operation.LSTAT).numbers)
+
+    def exists(self) -> bool:
+        """A dangling symbolic link exists too."""
+        return self._mode() is not None
+
+    def is_dir(self) -> bool:
+        """A symbolic link is no directory."""
+        return stat.S_ISDIR(self._mode() or 0)
+
+    def free_bytes(self) -> int | None:
+        """The free space of the file system; None if it does not report any size."""
+        return next(iter(self._call(Operation.FREE_BYTES).numbers), None)
+
+    def open(self) -> StoreFile:
+        """Open a regular file for reading. :raises Damaged: if it is something else."""
+        numbers = self._call(Operation.OPEN).numbers
+        if not numbers:
+            raise Damaged("is no plain file")
+        return StoreFile(self, *numbers)
+
+    def read(self, limit: int) -> bytes:
+        """The first `limit` bytes of a regular file. :raises Damaged: as `open`."""
+        with self.open() as file:
+            return file.read(0, min(limit, file.size))
+
+    def create(self, parts: Sequence[bytes | bytearray]) -> None:
+        """Write a new file that only its owner can read, and flush it to stable storage."""
+        self.connection.call(Request(Operation.CREATE, bytes(self.location)), parts)
+
+    def touch(self) -> None:
+        """Create an empty file, or set the modification time by the store's clock."""
+        self._call(Operation.TOUCH)
+
+    def mkdir(self) -> None:
+        """Create a directory that only its owner can enter."""
+        self._call(Operation.MKDIR)
+
+    def rename(self, target: StorePath) -> None:
+        """Replaces a file at `target`."""
+        self._call(Operation.RENAME, [str(target)])
+
+    def unlink(self, *, missing_ok: bool = False) -> None:
+        """Remove a file."""
+        try:
+            self._call(Operation.UNLINK)
+        except FileNotFoundError:
+            if not missing_ok:
+                raise
+
+    def remove_tree(self) -> None:
+        """Remove as much of a directory as possible; never raises."""
+        with suppress(OSError):
+            self._call(Operation.REMOVE_TREE)
+
+    def sync(self) -> None:
+        """Make the entries of a directory durable."""
+        self._call(Operation.SYNC)
+
+    def _mode(self) -> int | None:
+        try:
+            return self.lstat().st_mode
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+
+    def _call(self, operation: Operation, names: Sequence[str] = ()) -> Reply:
+        request = Request(operation, bytes(self.location), [os.fsencode(name) for name in names])
+        return self.connection.call(request)[0]
+
+
+class StoreFile:
+    """A file that the IO process has open for reading. `size` is its size when it was opened."""
+
+    def __init__(self, path: StorePath, handle: int, size: int) -> None:
+        self._connection, self._path = path.connection, bytes(path.location)
+        self._handle, self.size = handle, size
+
+    def __enter__(self) -> StoreFile:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def read(self, offset: int, length: int) -> bytes:
+        """The result is shorter if the file ends first."""
+        return self.read_ranges([(offset, length)])[0]
+
+    def read_ranges(self, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
+        """Read several (offset, length) ranges in one round trip."""
+        request = Request(Operation.READ, self._path, handle=self._handle, ranges=ranges)
+        return self._connection.call(request)[1]
+
+    def close(self) -> None:
+        """Never raises: nothing was written, so a failure loses nothing."""
+        with suppress(OSError):
+            self._connection.call(Request(Operation.CLOSE, self._path, handle=self._handle))

@@ -1,0 +1,57 @@
+"""The IO process of one store, as the daemon manages it."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+
+import msgspec
+
+from blixard.backups.store_io.protocol import Connect
+from blixard.model.errors import BlixardError, Code
+from blixard.sidecar import process
+from blixard.sidecar.keeper import Keeper
+from blixard.sidecar.messages import Idle
+from blixard.sidecar.process import Kind, Sidecar
+
+
+class IoProcess:
+    """Starts when it is first needed, and ends after it has been idle for a while.
+
+    :param on_failure: is told of a defect in the task that watches the process.
+    """
+
+    def __init__(self, store: str, on_failure: Callable[[BaseException], None]) -> None:
+        self._kind: Kind[Idle] = Kind(
+            "blixard.backups.store_io",
+            f"the IO process of backup store {store}",
+            msgspec.msgpack.Decoder(Idle),
+            may_hang=True,
+        )
+        # The process sends nothing but Idle, and the connections notice its end.
+        self._keeper = Keeper(
+            self._kind,
+            self._start,
+            heard=lambda sidecar, message: None,
+            died=lambda sidecar: None,
+            on_failure=on_failure,
+        )
+
+    async def attach(self, connection: socket.socket) -> None:
+        """Have the process serve its own copy of a socket. :raises BlixardError:"""
+        sidecar = await self._keeper.needed()
+        try:
+            await sidecar.say(Connect(), [connection])
+        except ConnectionError as error:
+            raise self._keeper.gone() from error
+
+    async def close(self) -> None:
+        """End the process. One that is stuck in the kernel is left behind."""
+        await self._keeper.close()
+
+    async def _start(self) -> Sidecar[Idle]:
+        try:
+            return await process.start(self._kind, Connect(), None)
+        except OSError as error:
+            message = f"cannot start {self._kind.name}: {error.strerror or error}"
+            raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0) from error

@@ -1,0 +1,101 @@
+"""The messages between the daemon and a store's IO process.
+
+A connection is a stream socket with one request in flight. A frame is the lengths of its two
+parts, a MessagePack message, and a raw payload. Paths are bytes because file names need not be
+valid UTF-8.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Sequence
+from enum import IntEnum, auto
+from typing import TypeVar
+
+import msgspec
+
+from blixard.sidecar.messages import Message
+
+T = TypeVar("T")
+
+_LENGTHS = struct.Struct("<IQ")
+
+
+class Connect(Message, frozen=True):
+    """On the control socket: serve the connection that is attached to this message."""
+
+
+class Operation(IntEnum):
+    """See the methods of `StorePath` and `StoreFile`."""
+
+    LIST = auto()
+    LSTAT = auto()
+    SIZES = auto()
+    FREE_BYTES = auto()
+    OPEN = auto()
+    READ = auto()
+    CLOSE = auto()
+    CREATE = auto()
+    TOUCH = auto()
+    MKDIR = auto()
+    RENAME = auto()
+    UNLINK = auto()
+    REMOVE_TREE = auto()
+    SYNC = auto()
+
+
+class Request(msgspec.Struct, frozen=True, array_like=True):
+    """One operation on `path`, or on the open file `handle`."""
+
+    operation: Operation
+    path: bytes
+    names: Sequence[bytes] = ()
+    handle: int = -1
+    ranges: Sequence[tuple[int, int]] = ()
+
+
+class Reply(msgspec.Struct, frozen=True, array_like=True):
+    """The result of a request. `errno` is 0 on success."""
+
+    numbers: Sequence[int] = ()
+    names: Sequence[bytes] = ()
+    errno: int = 0
+
+
+class Disconnected(OSError):
+    """The process at the other end of the connection has closed it, or has ended."""
+
+
+def send(
+    connection: socket.socket, message: Request | Reply, payload: Sequence[bytes | bytearray] = ()
+) -> None:
+    """Send one frame. :raises Disconnected:"""
+    encoded = msgspec.msgpack.encode(message)
+    try:
+        connection.sendall(_LENGTHS.pack(len(encoded), sum(map(len, payload))) + encoded)
+        for part in payload:
+            connection.sendall(part)
+    except OSError as error:
+        raise Disconnected from error
+
+
+def receive(connection: socket.socket, kind: type[T]) -> tuple[T, int]:
+    """The next message, and the length of the payload that follows it. :raises Disconnected:"""
+    message_bytes, payload_bytes = _LENGTHS.unpack(receive_bytes(connection, _LENGTHS.size))
+    message = msgspec.msgpack.decode(receive_bytes(connection, message_bytes), type=kind)
+    return message, payload_bytes
+
+
+def receive_bytes(connection: socket.socket, count: int) -> bytes:
+    """Exactly `count` bytes. :raises Disconnected:"""
+    data = b""
+    while len(data) < count:  # only a signal or the end of the stream makes a read short
+        try:
+            more = connection.recv(count - len(data), socket.MSG_WAITALL)
+        except OSError as error:
+            raise Disconnected from error
+        if not more:
+            raise Disconnected
+        data += more
+    return data

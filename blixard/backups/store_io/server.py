@@ -1,0 +1,130 @@
+"""Carries out the requests of one connection. It runs in a store's IO process, and blocks."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import socket
+import stat
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.backups.store_io import protocol
+from blixard.backups.store_io.protocol import Disconnected, Operation, Reply, Request
+
+_WRITE_BYTES = 1 << 20
+
+
+def serve(connection: socket.socket) -> None:
+    """Answer requests until the daemon closes the connection; then close its open files."""
+    open_files: set[int] = set()
+    with connection, suppress(Disconnected):
+        while True:
+            request, payload_bytes = protocol.receive(connection, Request)
+            payload = _payload(connection, payload_bytes)
+            try:
+                reply, data = _carry_out(request, payload, open_files)
+            except Disconnected:
+                raise
+            except OSError as error:
+                reply, data = Reply(errno=error.errno or errno.EIO), []
+            for _ in payload:  # the next frame begins after what a failed write has left unread
+                pass
+            protocol.send(connection, reply, data)
+    for fd in open_files:
+        with suppress(OSError):
+            os.close(fd)
+
+
+def _payload(connection: socket.socket, length: int) -> Iterator[bytes]:
+    for offset in range(0, length, _WRITE_BYTES):
+        yield protocol.receive_bytes(connection, min(_WRITE_BYTES, length - offset))
+
+
+def _carry_out(
+    request: Request, payload: Iterator[bytes], open_files: set[int]
+) -> tuple[Reply, list[bytes]]:
+    path = Path(os.fsdecode(request.path))
+    match request.operation:
+        case Operation.READ:
+            data = [os.pread(request.handle, length, offset) for offset, length in request.ranges]
+            return Reply([len(part) for part in data]), data
+        case Operation.OPEN:
+            return Reply(_open(path, open_files)), []
+        case Operation.CLOSE:
+            open_files.remove(request.handle)
+            os.close(request.handle)
+        case Operation.CREATE:
+            _create(path, payload)
+        case Operation.LIST | Operation.LSTAT | Operation.SIZES | Operation.FREE_BYTES:
+            return _examine(request, path), []
+        case _:
+            _change(request, path)
+    return Reply(), []
+
+
+def _examine(request: Request, path: Path) -> Reply:
+    match request.operation:
+        case Operation.LIST:
+            return Reply(names=[os.fsencode(entry.name) for entry in path.iterdir()])
+        case Operation.SIZES:
+            return Reply([_size(path / os.fsdecode(name)) for name in request.names])
+        case Operation.LSTAT:
+            facts = path.lstat()
+            return Reply([facts.st_size, int(facts.st_mtime), facts.st_mode])
+        case _:
+            space = os.statvfs(path)
+            return Reply([space.f_bavail * space.f_frsize] if space.f_blocks else [])
+
+
+def _change(request: Request, path: Path) -> None:
+    match request.operation:
+        case Operation.TOUCH:
+            path.touch(mode=0o600)
+        case Operation.MKDIR:
+            path.mkdir(mode=0o700)
+        case Operation.RENAME:
+            path.rename(os.fsdecode(request.names[0]))
+        case Operation.UNLINK:
+            path.unlink()
+        case Operation.REMOVE_TREE:
+            shutil.rmtree(path, ignore_errors=True)
+        case _:
+            _sync(path)
+
+
+def _size(path: Path) -> int:
+    try:
+        return path.lstat().st_size
+    except FileNotFoundError:
+        return -1
+
+
+def _open(path: Path, open_files: set[int]) -> Sequence[int]:
+    # A symbolic link could lead to any file of the host, and a pipe might never answer.
+    if not stat.S_ISREG(path.lstat().st_mode):
+        return []
+    fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    open_files.add(fd)
+    return [fd, os.fstat(fd).st_size]
+
+
+def _create(path: Path, payload: Iterator[bytes]) -> None:
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.writelines(payload)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _sync(directory: Path) -> None:
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(fd)
+    except OSError as error:
+        # Some file systems make directory entries durable at once, and refuse the call.
+        if error.errno not in {errno.EINVAL, errno.ENOTSUP}:
+            raise
+    finally:
+        os.close(fd)
