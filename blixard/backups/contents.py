@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import hashlib
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -89,10 +89,36 @@ def lists_of(pieces: Pieces, content: Content) -> Iterator[tuple[bytes, list[byt
         yield name, manifest.pieces_in(pieces.get(name))
 
 
+def rewrite_lacking(pieces: Pieces, content: Content) -> None:
+    """Copy the pieces that only damaged packs have into a new pack. :raises Damaged:"""
+    for name, needs in lists_of(pieces, content):
+        for digest, piece in _read_lacking(pieces, [name, *needs]).items():
+            pieces.put(digest, piece)
+
+
+def check_known_damage(pieces: Pieces, content: Content) -> None:
+    """Read only the pieces that no sound pack has. :raises Damaged: if any cannot be read."""
+    data_bytes(pieces, content)
+
+
 def data_bytes(pieces: Pieces, content: Content) -> int:
-    """About how much of it is neither unwritten nor zeros. :raises Damaged:"""
-    blocks = sum(len(needs) for _, needs in lists_of(pieces, content))
+    """About how much of it is neither unwritten nor zeros.
+
+    :raises Damaged: also if a piece is missing, or is damaged in a pack that is known to be.
+    """
+    blocks = 0
+    for _, needs in lists_of(pieces, content):
+        _read_lacking(pieces, needs)
+        blocks += len(needs)
     return min(blocks * PIECE_BYTES, content.size_bytes)
+
+
+def _read_lacking(pieces: Pieces, digests: Sequence[bytes]) -> dict[bytes, bytes]:
+    lacking = pieces.lacking(digests)
+    found = pieces.read(list(lacking))
+    if len(found) < len(lacking):
+        raise Damaged("has pieces that are missing or damaged")
+    return found
 
 
 def runs_of(

@@ -5,20 +5,22 @@
     blixard-store.json       that this is a store, its format and its id
     backups/NAME.UUID.ID     a manifest, written after all that it needs
     packs/ab/ab12...-000000  a pack
-    work/                    who is at work, see `lease`, and marks on packs; worth no copy
+    work/                    leases, marks and the scrub's progress; not worth copying
 
 No file outside `work` ever changes. Files with other names are left alone.
 """
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from itertools import groupby
-from typing import Annotated
+from typing import Annotated, TypeVar
 
 import msgspec
 
@@ -27,6 +29,8 @@ from blixard.backups.manifest import Head, Label, Manifest
 from blixard.backups.packs import Damaged, Entry
 from blixard.backups.store_io.path import StoreFile, StorePath
 from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
 
 FORMAT = 1
 MARKER = "blixard-store.json"
@@ -81,17 +85,11 @@ class Directory:
 
     def head(self, label: Label) -> Head:
         """:raises Damaged:"""
-        self.tick()
-        with self.manifest_path(label).open() as file:
-            return _head(label, file)
+        return self._read(self.manifest_path(label), partial(_head, label))
 
     def manifest(self, label: Label) -> Manifest:
         """:raises Damaged:"""
-        self.tick()
-        with self.manifest_path(label).open() as file:
-            head = _head(label, file)
-            body = file.read(file.size - head.body_bytes, head.body_bytes)
-        return Manifest(head.backup, manifest.read_body(head, body))
+        return self._read(self.manifest_path(label), partial(_manifest, label))
 
     def pack_path(self, pack: str) -> StorePath:
         """Where it is, or would be."""
@@ -122,12 +120,34 @@ class Directory:
 
     def entries(self, pack: str) -> list[Entry]:
         """What it holds. :raises Damaged:"""
-        self.tick()
-        with self.pack_path(pack).open() as file:
-            end = max(0, file.size - packs.TRAILER.size)
-            trailer = file.read(end, packs.TRAILER.size)
-            length = packs.table_bytes(trailer, file.size)
-            return packs.entries_of(file.read(end - length, length), trailer, file.size)
+        return self._read(self.pack_path(pack), _entries)
+
+    def retrying(self, read: Callable[[], T]) -> T:
+        """Call `read`, and call it again if it fails with EIO.
+
+        EIO can mean a bad sector, but a soft NFS mount also reports a timeout that way. So it
+        counts as damage only if it occurs twice, and the store answers after each failure.
+
+        :raises Damaged: in that case.
+        """
+        for _ in range(2):
+            self.tick()
+            try:
+                return read()
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    raise
+            self.tick()
+            self.path.free_bytes()  # NFS always asks the server for this
+            (self.path / MARKER).read(_MARKER_BYTES_MAX)
+        raise Damaged(f"cannot be read: {os.strerror(errno.EIO)}")
+
+    def _read(self, path: StorePath, parse: Callable[[StoreFile], T]) -> T:
+        def read() -> T:
+            with path.open() as file:
+                return parse(file)
+
+        return self.retrying(read)
 
     def _unusable(self, problem: str) -> BlixardError:
         message = f"backup store {self.name} ({self.path}) {problem}"
@@ -155,6 +175,19 @@ def make(directory: StorePath) -> None:
     with suppress(FileExistsError):
         directory.mkdir()
         directory.parent.sync()
+
+
+def _entries(file: StoreFile) -> list[Entry]:
+    end = max(0, file.size - packs.TRAILER.size)
+    trailer = file.read(end, packs.TRAILER.size)
+    length = packs.table_bytes(trailer, file.size)
+    return packs.entries_of(file.read(end - length, length), trailer, file.size)
+
+
+def _manifest(label: Label, file: StoreFile) -> Manifest:
+    head = _head(label, file)
+    body = file.read(file.size - head.body_bytes, head.body_bytes)
+    return Manifest(head.backup, manifest.read_body(head, body))
 
 
 def _head(label: Label, file: StoreFile) -> Head:

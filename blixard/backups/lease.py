@@ -22,7 +22,7 @@ from blixard.model.errors import BlixardError, Code
 RENEW_SECONDS = 60.0
 EXPIRES_SECONDS = 900.0
 
-_LEASE = re.compile(r"(write|prune|ended)-([0-9a-f]{8})-([0-9a-f]{16})")
+_LEASE = re.compile(r"(write|prune|scrub|ended)-([0-9a-f]{8})-([0-9a-f]{16})")
 _ALIVE = "alive"
 
 
@@ -31,6 +31,7 @@ class Purpose(StrEnum):
 
     WRITE = "write"  # its holder counts on the packs that it has found
     PRUNE = "prune"  # its holder removes packs, and is the only one
+    SCRUB = "scrub"  # its holder verifies the store, and is the only one; it protects no pack
 
 
 class Lease:
@@ -42,6 +43,7 @@ class Lease:
 
     def __init__(self, directory: Directory, purpose: Purpose, owner: str, held: set[str]) -> None:
         self._directory, self._owner, self._held = directory, owner, held
+        self.purpose = purpose
         self.token = os.urandom(8).hex()
         self.name = f"{purpose}-{owner}-{self.token}"
         self._path = directory.work / self.name

@@ -8,49 +8,48 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from itertools import groupby
 
-from blixard.backups import marks, packs
+from blixard.backups import marks
 from blixard.backups.directory import Directory
 from blixard.backups.index import Index
 from blixard.backups.lease import Lease
+from blixard.backups.pack_reader import PackReader
 from blixard.backups.packs import Damaged, Entry, Pack
-from blixard.backups.store_io.path import StoreFile
 
 SPARE_BYTES = 8 << 20
 """Left free by who writes: to delete a backup takes some room first."""
-_OPEN_MAX = 16
-_READ_AT_ONCE = 64
-"""Pieces in one request to the IO process: 4 MiB at most."""
 _LOOK_AGAIN_SECONDS = 5.0
-_GONE = {errno.ENOENT, errno.ESTALE}
 
 
 class Pieces:
     """Pieces are read from any pack that has them. New ones are left out only where a pack of
     `sound` has them: those bore no mark at a time when the lease was there, and stay while it is.
 
+    With `verify_reused` set, such a piece is also read and checked before it is counted on.
+
     :param lease: None for who only reads.
     """
 
     def __init__(self, directory: Directory, index: Index, lease: Lease | None) -> None:
-        self._directory, self.index, self._lease = directory, index, lease
+        self.directory, self.index, self._lease = directory, index, lease
         self.sizes: dict[str, int] = {}
         self.sound: set[str] = set()
         self.written_bytes = 0
         self.spare_bytes = SPARE_BYTES
         self._counted_on: set[str] = set()
         self._pack, self._packs_written = Pack(), 0
-        self._open: dict[str, StoreFile] = {}
+        self.verify_reused = False
+        self.reader = PackReader(directory, self._distrust)
+        self._ignored: set[str] = set()
         self._looked_in_vain = -_LOOK_AGAIN_SECONDS
         self.look()
 
     def close(self) -> None:
         """What was not flushed is lost."""
-        while self._open:
-            self._open.popitem()[1].close()
+        self.reader.close()
 
     def look(self) -> None:
         """See which packs there are now."""
-        directory = self._directory
+        directory = self.directory
         marked = marks.damaged(directory).union(*marks.retired(directory).values())
         known = self.index.packs()  # first: what others add meanwhile must not count as gone
         self.sizes = directory.packs()
@@ -67,13 +66,25 @@ class Pieces:
                     marked.add(pack)
         self.sound = self.sizes.keys() - marked
 
+    def ignore_packs_without_table(self) -> None:
+        """Stop reading from packs whose table is damaged.
+
+        This node's index may still know their pieces, but no other node could find them.
+        """
+        for pack in marks.damaged(self.directory) & self.sizes.keys():
+            try:
+                self.directory.entries(pack)
+            except (Damaged, FileNotFoundError):
+                self._ignored.add(pack)
+
     def lacking(self, digests: Sequence[bytes]) -> set[bytes]:
         """Those of them that cannot be counted on."""
-        self._directory.tick()
+        self.directory.tick()
         lacking = set(digests) - self._pack.entries.keys()
-        for pack, entry in self.index.find(list(lacking)):
-            if pack in self.sound and entry.digest in lacking:
-                lacking.discard(entry.digest)
+        for pack, entries in self._by_pack(self.sound, list(lacking)):
+            wanted = [entry for entry in entries if entry.digest in lacking]
+            if wanted and self._can_reuse(pack, wanted):
+                lacking.difference_update(entry.digest for entry in wanted)
                 self._counted_on.add(pack)
         return lacking
 
@@ -96,13 +107,13 @@ class Pieces:
         assert self._lease is not None, "who writes has one"
         if not self._pack.entries:
             return
-        self._directory.tick()
+        self.directory.tick()
         name, parts = f"{self._lease.token}-{self._packs_written:06x}", self._pack.parts()
-        size, free = sum(map(len, parts)), self._directory.free_bytes()
+        size, free = sum(map(len, parts)), self.directory.free_bytes()
         if free is not None and free < size + self.spare_bytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._packs_written += 1
-        self._lease.publish(self._directory.pack_path(name), parts)
+        self._lease.publish(self.directory.pack_path(name), parts)
         self.index.add(name, size, self._pack.entries.values())
         self.sizes[name] = size
         self.sound.add(name)
@@ -110,11 +121,18 @@ class Pieces:
         self.written_bytes += size
         self._pack = Pack()
 
+    def drop_damaged(self) -> bool:
+        """Stop counting on packs that were found damaged meanwhile; whether there were any."""
+        self.sound -= marks.damaged(self.directory)
+        lost = self._counted_on - self.sound
+        self._counted_on -= lost
+        return bool(lost)
+
     def check_there(self) -> None:
         """:raises FileNotFoundError: where a pack that was counted on has been removed by hand."""
         for pack in self._counted_on:
-            self._directory.tick()
-            self._directory.pack_path(pack).lstat()
+            self.directory.tick()
+            self.directory.pack_path(pack).lstat()
 
     def get(self, digest: bytes) -> bytes:
         """A piece. :raises Damaged:"""
@@ -139,55 +157,28 @@ class Pieces:
     def read_from(self, among: Collection[str], digests: Sequence[bytes]) -> dict[bytes, bytes]:
         """Those of them that can be read from these packs."""
         found: dict[bytes, bytes] = {}
-        places = (place for place in self.index.find(digests) if place[0] in among)
-        for pack, group in groupby(sorted(places, key=self._order), key=lambda place: place[0]):
-            found |= self.read_pack(
-                pack, [entry for _, entry in group if entry.digest not in found]
-            )
+        for pack, entries in self._by_pack(among, digests):
+            wanted = [entry for entry in entries if entry.digest not in found]
+            found |= self.reader.read(pack, wanted)
         return found
 
-    def read_pack(self, pack: str, entries: Sequence[Entry]) -> dict[bytes, bytes]:
-        """Read pieces from one pack. Those that are gone or damaged are left out."""
-        found: dict[bytes, bytes] = {}
-        for start in range(0, len(entries), _READ_AT_ONCE):
-            batch = entries[start : start + _READ_AT_ONCE]
-            try:
-                found |= self._read_checked(pack, batch)
-            except (OSError, Damaged):  # find out which pieces are affected
-                for entry in batch:
-                    if (piece := self.piece_at(pack, entry)) is not None:
-                        found[entry.digest] = piece
-        return found
+    def _by_pack(
+        self, among: Collection[str], digests: Sequence[bytes]
+    ) -> list[tuple[str, list[Entry]]]:
+        """Where these packs have the pieces: sound packs first, each in the order of its file."""
+        places = sorted(
+            (pack not in self.sound, pack, entry.offset, entry)
+            for pack, entry in self.index.find(digests)
+            if pack in among and pack not in self._ignored
+        )
+        groups = groupby(places, key=lambda place: place[1])
+        return [(pack, [place[3] for place in group]) for pack, group in groups]
 
-    def piece_at(self, pack: str, entry: Entry) -> bytes | None:
-        """None where it is gone or damaged."""
-        try:
-            return self._read_checked(pack, [entry])[entry.digest]
-        except OSError as error:
-            if error.errno in _GONE:
-                return None
-            if error.errno != errno.EIO:
-                raise
-        except Damaged:
-            pass
-        marks.note_damage(self._directory, pack)
+    def _can_reuse(self, pack: str, entries: Sequence[Entry]) -> bool:
+        own = self._lease is not None and pack.startswith(self._lease.token)
+        if self.verify_reused and not own and len(self.reader.read(pack, entries)) < len(entries):
+            self._distrust(pack)
+        return pack in self.sound
+
+    def _distrust(self, pack: str) -> None:
         self.sound.discard(pack)
-        return None
-
-    def _order(self, place: tuple[str, Entry]) -> tuple[bool, str, int]:
-        return place[0] not in self.sound, place[0], place[1].offset
-
-    def _read_checked(self, pack: str, entries: Sequence[Entry]) -> dict[bytes, bytes]:
-        self._directory.tick()
-        stored = self._file(pack).read_ranges([(entry.offset, entry.length) for entry in entries])
-        return {
-            entry.digest: packs.unpacked(entry, data)
-            for entry, data in zip(entries, stored, strict=True)
-        }
-
-    def _file(self, pack: str) -> StoreFile:
-        if pack not in self._open:
-            if len(self._open) >= _OPEN_MAX:
-                self._open.pop(next(iter(self._open))).close()
-            self._open[pack] = self._directory.pack_path(pack).open()
-        return self._open[pack]

@@ -160,7 +160,7 @@ class Pruning:
             some = entries[at : at + _AT_ONCE]
             elsewhere = pieces.read_from(pieces.sound, [entry.digest for entry in some])
             wanted = [entry for entry in some if entry.digest not in elsewhere]
-            found = pieces.read_pack(pack, wanted)
+            found = pieces.reader.read(pack, wanted)
             for digest, piece in found.items():
                 pieces.put(digest, piece)
             if any(entry.digest not in found for entry in wanted):

@@ -7,10 +7,11 @@ import hashlib
 import random
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from blixard.backups import directory as files
+from blixard.backups.health import Health, read_health
 from blixard.backups.lease import Purpose
 from blixard.backups.manifest import Content
 from blixard.backups.pruning import Freed, Pruning
@@ -48,13 +49,16 @@ class Stores:
     ) -> None:
         self.paths, self.old_keys = paths, old_keys
         self._indexes, self._owner = indexes, owner
-        self._visits: dict[str, set[Visit]] = {name: set() for name in paths}
+        # For each visit, the mounts that its store was on when it began.
+        self._visits: dict[str, dict[Visit, list[str]]] = {name: {} for name in paths}
         self._held: set[str] = set()
         self._pruning = {name: asyncio.Lock() for name in paths}
         self._processes = {name: IoProcess(name, on_failure) for name in paths}
         self.places = {name: asyncio.Semaphore(AT_ONCE) for name in paths}
         self.images: dict[str, Content] = {}
         """What images were found to be made of, by their SHA-256."""
+        self.health: dict[str, Health] = {}
+        """What was last read of each store's damage, for callers that must not wait for a store."""
 
     def named(self, name: str) -> str:
         """The store that is meant; '' means the only one. :raises BlixardError:"""
@@ -82,7 +86,9 @@ class Stores:
         """
         name = self.named(name)
         visits = self._visits[name]
-        if any(one.hangs for one in visits):
+        mounts = _mounts_above(self.paths[name])
+        # Work that is stuck in a mount which has been detached says nothing about the new mount.
+        if any(visit.hangs and began_on == mounts for visit, began_on in visits.items()):
             raise silent(name, self.paths[name])
         if len(visits) >= VISITS_MAX:
             message = f"{VISITS_MAX} calls are at work in backup store {name}: try again"
@@ -92,8 +98,8 @@ class Stores:
         ours, theirs = socket.socketpair()
         root = StorePath(self.paths[name], Connection(ours))
         visit = Visit(Store(name, root, index if indexed else None, owner, self._held))
-        visits.add(visit)
-        visit.ended.add_done_callback(lambda _: visits.discard(visit))
+        visits[visit] = mounts
+        visit.ended.add_done_callback(lambda _: visits.pop(visit))
         try:
             with theirs:
                 await self._processes[name].attach(theirs)
@@ -112,26 +118,54 @@ class Stores:
 
     async def describe(self, name: str) -> VmBackupStore:
         """How a store is; that it can be written to is tried."""
-        id_, free, problem = "", 0, ""
+        id_, free, problem, health = "", 0, "", Health()
         try:
             async with self.visit(name) as visit:
                 id_ = await visit.run(lambda store: store.directory.id)
                 free = await visit.run(lambda store: store.directory.free_bytes() or 0)
+                health = await visit.run(lambda store: read_health(store.directory))
+                self.health[name] = health
                 await visit.run(lambda store: store.take_lease(Purpose.WRITE))
         except BlixardError as error:
             problem = error.message
-        path = str(self.paths[name])
-        return VmBackupStore(name=name, path=path, id=id_, free_bytes=free, problem=problem)
+        return VmBackupStore(
+            name=name,
+            path=str(self.paths[name]),
+            id=id_,
+            free_bytes=free,
+            problem=problem,
+            damaged_backups=len(health.damaged_backups),
+            damaged_packs=len(health.damaged_packs),
+            scrubbed_at_ms=health.scrub.finished_at_ms,
+        )
+
+    async def refresh_health(self, name: str) -> None:
+        """Update `health`. A store that cannot be read keeps its last known value."""
+        with suppress(BlixardError):
+            async with self.visit(name) as visit:
+                self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
 
     async def prune(self, name: str, *, tries: int = PRUNE_TRIES) -> Freed:
         """Free what no backup needs. :raises BlixardError:"""
         async with self._pruning[self.named(name)], self.visit(name) as visit:
             for left in reversed(range(tries)):
                 if (freed := await visit.run(_pruned)) is not None:
+                    self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
                     return freed
                 if left:  # two that came at the same moment have both stepped back
                     await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - no secret
         return Freed(hindrance="another node is freeing room in the store: prune it again later")
+
+
+def _mounts_above(path: Path) -> list[str]:
+    """The ids of the mounts that contain a path. The kernel answers without asking any of them."""
+    try:
+        table = Path("/proc/self/mountinfo").read_text(errors="replace")
+    except OSError:
+        return []
+    mounts = ((fields[0], fields[4]) for fields in map(str.split, table.rstrip().split("\n")))
+    prefix = f"{path}/".replace(" ", r"\040")
+    return [id_ for id_, point in mounts if prefix.startswith(point.rstrip("/") + "/")]
 
 
 def _pruned(store: Store) -> Freed | None:

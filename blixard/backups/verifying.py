@@ -1,21 +1,38 @@
-"""Reading backups to see that they are whole; each piece once. Everything here blocks."""
+"""Checks whether backups can be restored, and records the result. Everything here blocks."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from blixard.backups import manifest
-from blixard.backups.manifest import Body
+from blixard.backups import manifest, marks
+from blixard.backups.manifest import Body, Label
 from blixard.backups.packs import Damaged
 from blixard.backups.pieces import Pieces
 
 
 class Verifier:
-    """:param read: hears of each so many bytes that were read."""
+    """Reads every piece of the backups that it is given, each piece once.
+
+    :param read: is told how many bytes were read.
+    """
 
     def __init__(self, pieces: Pieces, read: Callable[[int], None]) -> None:
         self._pieces, self._read = pieces, read
         self._whole: dict[str, bool] = {}
+
+    def check(self, label: Label) -> str | None:
+        """As `problem`, and mark or unmark the backup. None if it was deleted meanwhile."""
+        directory = self._pieces.directory
+        try:
+            problem = self.problem(directory.manifest(label).body)
+        except FileNotFoundError:
+            return None
+        except Damaged as error:
+            problem = f"its manifest {error}"
+        if not directory.manifest_path(label).exists():
+            return None
+        marks.set_backup_damage(directory, label, problem)
+        return problem
 
     def problem(self, body: Body) -> str:
         """What is wrong with a backup; '' where nothing is."""
@@ -27,6 +44,9 @@ class Verifier:
         ]
         return f"pieces of {' and '.join(hurt)} are missing or damaged" if hurt else ""
 
+    def _to_read(self, needs: list[bytes]) -> set[bytes]:
+        return set(needs)
+
     def _is_whole(self, name: str) -> bool:
         if name not in self._whole:
             try:
@@ -34,9 +54,25 @@ class Verifier:
             except Damaged:
                 self._whole[name] = False
                 return False
-            new = set(needs) - self._pieces.index.noted(needs)
+            wanted = self._to_read(needs)
+            new = wanted - self._pieces.index.noted(list(wanted))
             found = self._pieces.read(list(new))
             self._pieces.index.note(found)
             self._read(sum(map(len, found.values())))
             self._whole[name] = len(found) == len(new)
         return self._whole[name]
+
+
+class Assessor(Verifier):
+    """Works out which backups the known damage affects.
+
+    It trusts packs that have no mark. So it reads only the lists of pieces, and the pieces that no
+    such pack has.
+    """
+
+    def __init__(self, pieces: Pieces) -> None:
+        super().__init__(pieces, lambda read_bytes: None)
+        pieces.ignore_packs_without_table()
+
+    def _to_read(self, needs: list[bytes]) -> set[bytes]:
+        return self._pieces.lacking(needs)

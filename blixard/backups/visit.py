@@ -13,7 +13,6 @@ import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from functools import cached_property
 from pathlib import Path
 from threading import Thread
 from typing import Any, TypeVar
@@ -56,23 +55,30 @@ class Store:
         self.last_sign, self.patience = time.monotonic(), FIRST_SECONDS
         self.left = False
         self._stack = ExitStack()
+        # Not cached_property: in Python 3.11 all instances share its lock, so a store that hangs
+        # while it is opened would block every other store.
+        self._directory: Directory | None = None
+        self._pieces: Pieces | None = None
 
-    @cached_property
+    @property
     def directory(self) -> Directory:
         """Its files."""
-        found = Directory(self.name, self.path, self.tick)
-        self.patience = PATIENCE_SECONDS
-        return found
+        if self._directory is None:
+            self._directory = Directory(self.name, self.path, self.tick)
+            self.patience = PATIENCE_SECONDS
+        return self._directory
 
-    @cached_property
+    @property
     def pieces(self) -> Pieces:
         """Its pieces. Who writes takes the lease before."""
-        try:
-            return self._pieces()
-        except sqlite3.Error as error:
-            if not self.discard_index(error):
-                raise
-            return self._pieces()
+        if self._pieces is None:
+            try:
+                self._pieces = self._open_pieces()
+            except sqlite3.Error as error:
+                if not self.discard_index(error):
+                    raise
+                self._pieces = self._open_pieces()
+        return self._pieces
 
     def take_lease(self, purpose: Purpose) -> Lease:
         """It is held until `release` or the visit's end."""
@@ -112,12 +118,13 @@ class Store:
         self.release()
         self.path.connection.close()
 
-    def _pieces(self) -> Pieces:
+    def _open_pieces(self) -> Pieces:
         directory = self.directory
         with ExitStack() as stack:
             known = Index(self.index_path, self.alive)
             stack.callback(known.close)
-            pieces = Pieces(directory, known, self.lease)
+            protects = self.lease is not None and self.lease.purpose is not Purpose.SCRUB
+            pieces = Pieces(directory, known, self.lease if protects else None)
             stack.callback(pieces.close)
             self._stack.push(stack.pop_all())
         return pieces
@@ -239,5 +246,11 @@ def _of_file_system(name: str, path: StorePath, error: OSError) -> BlixardError:
         message += (
             "; if it is not mounted so, the daemon's unit keeps it from writing there: sudo "
             f"systemctl edit blixardd, and in [Service] ReadWritePaths=-{path}"
+        )
+    elif error.errno in {errno.EACCES, errno.EPERM}:
+        message += (
+            "; the daemon works as root with the group blixard. On NFS with root_squash, give the "
+            "directory to the user that root is mapped to (usually nobody), or export it with "
+            "no_root_squash. On FUSE, mount with --allow-other (rclone) or -o allow_other (sshfs)"
         )
     return BlixardError(Code.FAILED_PRECONDITION, message, field="store")

@@ -236,6 +236,7 @@ def cluster_details(
         ("images", str(status.images)),
         ("old disks", _old_disks(status)),
         ("split brains", f"{status.split_brains}: VMs ran twice" if status.split_brains else ""),
+        ("damaged backups", _damaged_backups(status)),
         ("take no VMs", ", ".join(_away(status.nodes))),
     ]
     for node in status.nodes:
@@ -244,6 +245,10 @@ def cluster_details(
         rows.append((name, f"{node.hypervisor}{accelerator}"))
     rows.append(("ca sha256", status.ca_sha256))
     return pairs(rows)
+
+
+def _damaged_backups(status: GetClusterStatusReply) -> str:
+    return f"{status.damaged_backups}: blixard vm backup list" if status.damaged_backups else ""
 
 
 def _old_disks(status: GetClusterStatusReply) -> str:

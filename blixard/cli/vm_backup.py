@@ -24,7 +24,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_bytes
 from blixard.model.vm import Power, WaitCondition
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, VmBackupStore
 
 
 class _CreatingGroup(TyperGroup):
@@ -88,7 +88,8 @@ async def create(
     all_: Annotated[bool, typer.Option("--all", help="All VMs.")] = False,
     store: Store = "",
     full: Annotated[
-        bool, typer.Option("--full", help="Read all of the disks, not only what has changed.")
+        bool,
+        typer.Option("--full", help="Read all of the disks, and verify the data that is reused."),
     ] = False,
 ) -> None:
     """Back VMs up, one after the other, whether they run or not.
@@ -299,11 +300,12 @@ async def stores(session: Session, node: AskedNode = "") -> None:
             one.path,
             one.id,
             one.id and format_bytes(one.free_bytes),
-            one.problem or "ready",
+            moment(one.scrubbed_at_ms) if one.scrubbed_at_ms else "",
+            _store_state(one),
         )
         for one in found
     ]
-    headers = ("NAME", "PATH", "ID", "FREE", "STATE")
+    headers = ("NAME", "PATH", "ID", "FREE", "SCRUBBED", "STATE")
     session.show_list(found, [one.name for one in found], lambda: table(headers, rows))
 
 
@@ -348,6 +350,12 @@ def _taken(backup: VmBackup) -> str:
     return f"backup {backup.id} of {backup.name} is in store {backup.store}: {read}, {written}"
 
 
+def _store_state(store: VmBackupStore) -> str:
+    counts = f"damaged backups: {store.damaged_backups}, damaged packs: {store.damaged_packs}"
+    damage = counts if store.damaged_backups or store.damaged_packs else ""
+    return "; ".join(filter(None, (store.problem, damage))) or "ready"
+
+
 def _freed(reply: r.DeleteVmBackupsReply) -> str:
     later = f"; {format_bytes(reply.waiting_bytes)} more when the backups under way have ended"
     return f"{format_bytes(reply.freed_bytes)} freed{later if reply.waiting_bytes else ''}"
@@ -363,8 +371,9 @@ def _table(backups: Sequence[VmBackup]) -> str:
             format_bytes(one.written_bytes),
             "yes" if one.quiesced else "no",
             one.schedule,
+            one.damage or "",
         )
         for one in backups
     ]
-    headers = ("ID", "VM", "TAKEN", "DISKS", "WRITTEN", "QUIESCED", "SCHEDULE")
+    headers = ("ID", "VM", "TAKEN", "DISKS", "WRITTEN", "QUIESCED", "SCHEDULE", "DAMAGE")
     return owned(headers, rows, (one.tenant for one in backups))

@@ -313,6 +313,20 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
         int,
         _meta("Backups that this node takes at a time for schedules; others wait.", ge=1, le=4),
     ] = 2
+    scrub_interval_hours: Annotated[
+        int,
+        _meta(
+            "Time between two scrubs of a store. A scrub reads all backups to find damage. "
+            "0: this node does not scrub.",
+            unit="hours",
+            ge=0,
+            le=87600,
+        ),
+    ] = 168
+    scrub_rate_mib: Annotated[
+        int,
+        _meta("The highest rate at which a scrub reads a store.", unit="MiB/s", ge=1, le=100_000),
+    ] = 20
 
 
 class Vm(msgspec.Struct, frozen=True, kw_only=True):

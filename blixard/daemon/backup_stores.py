@@ -1,12 +1,17 @@
-"""The stores for backups of VMs, as the settings name them."""
+"""The stores for backups of VMs, as the settings name them: their scrubs and their gauges."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
+from blixard.aiokit.tasks import spawn
+from blixard.backups.scrub import Scrubber
 from blixard.backups.stores import Stores
 from blixard.config.settings import Settings
+from blixard.model.volume import MIB
+from blixard.observability.metrics import Metrics
 
 
 def backup_stores(
@@ -20,3 +25,35 @@ def backup_stores(
         on_failure=on_failure,
         old_keys=[Path(path) for path in settings.backup.old_keys],
     )
+
+
+def start_scrubs(
+    settings: Settings,
+    stores: Stores,
+    now_ms: Callable[[], int],
+    on_failure: Callable[[BaseException], None],
+) -> list[asyncio.Task[None]]:
+    """One task for each store, so a hung store delays no other. The caller cancels them."""
+    return [
+        spawn(
+            Scrubber(
+                stores,
+                name,
+                interval_ms=settings.backup.scrub_interval_hours * 3_600_000,
+                bytes_per_second=settings.backup.scrub_rate_mib * MIB,
+                now_ms=now_ms,
+            ).run(),
+            name=f"scrub backup store {name}",
+            on_failure=on_failure,
+        )
+        for name in stores.paths
+    ]
+
+
+def update_backup_stores(metrics: Metrics, stores: Stores) -> None:
+    """Set the gauges from what is already known: a scrape must not wait for a store."""
+    gauges = metrics.backup_stores
+    for name, health in stores.health.items():
+        gauges.damaged_backups.labels(name).set(len(health.damaged_backups))
+        gauges.damaged_packs.labels(name).set(len(health.damaged_packs))
+        gauges.scrubbed.labels(name).set(health.scrub.finished_at_ms / 1000)

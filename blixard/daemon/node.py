@@ -24,7 +24,7 @@ from blixard.consensus.raft.ports import Network
 from blixard.daemon import host
 from blixard.daemon.audit_writer import AuditWriter
 from blixard.daemon.audited import audited, open_trail
-from blixard.daemon.backup_stores import backup_stores
+from blixard.daemon.backup_stores import backup_stores, start_scrubs, update_backup_stores
 from blixard.daemon.bare import (
     NoImages,
     NoStandbyWays,
@@ -298,6 +298,9 @@ class Node:
         self._images.start()
         assert self._schedules is not None, "pipeline() comes before run()"
         self._schedules.start()
+        self._tasks += start_scrubs(
+            self.settings, self._backups, self.clocks.now_ms, self.on_failure
+        )
         if member_address:
             self.take_part(member_address)
             await self._admitted()
@@ -487,6 +490,7 @@ class Node:
         await update_host(self.metrics, self.images, certificates)
         await update_schedules(self.metrics, self.state, self.clocks.now_ms())
         self._update_gauges()
+        update_backup_stores(self.metrics, self._backups)
         update_standbys(self.metrics, self.state, self.settings.node.name, self.clocks.now_ms())
         update_standing(self.metrics, self.state, self._membership.standing(), self.clocks)
 

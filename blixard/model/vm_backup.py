@@ -6,6 +6,8 @@ import hashlib
 import re
 from datetime import UTC, datetime
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.errors import invalid
 from blixard.model.rule import Rule
@@ -24,6 +26,9 @@ class VmBackup(Value, frozen=True):
     what the store grew by. `incremental`: only what had changed was read. `quiesced`: the guest was
     off, or had frozen its file systems. `schedule` took it; '' where somebody asked for it.
     `cluster_id` is that of the cluster which the VM was in.
+
+    `damage` says why it cannot be restored. It is set only in lists, and only if damage is known.
+    It must stay UNSET in a manifest, because version 0.10.0 refuses unknown fields there.
     """
 
     id: str = ""
@@ -43,12 +48,14 @@ class VmBackup(Value, frozen=True):
     quiesced: bool = False
     schedule: str = ""
     cluster_id: str = ""
+    damage: str | UnsetType = UNSET
 
 
 class VmBackupStore(Value, frozen=True):
     """A store as one node sees it. Nodes that see the same `id` share the directory.
 
-    `problem` says why it cannot be written to; '' where it can.
+    `problem` says why it cannot be written to; '' where it can. `damaged_backups` and
+    `damaged_packs` count the known damage. `scrubbed_at_ms` is when the last scrub finished, or 0.
     """
 
     name: str = ""
@@ -56,6 +63,9 @@ class VmBackupStore(Value, frozen=True):
     id: str = ""
     free_bytes: int = 0
     problem: str = ""
+    damaged_backups: int = 0
+    damaged_packs: int = 0
+    scrubbed_at_ms: int = 0
 
 
 def backup_id(at_ms: int, unique: str) -> str:

@@ -19,6 +19,7 @@ from prometheus_client.registry import Collector
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
+from blixard.observability.backup_store_metrics import BackupStoreMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
 from blixard.observability.standby_metrics import StandbyMetrics
 
@@ -87,6 +88,7 @@ class Metrics:
         self.cluster = ClusterMetrics(self.registry)
         self.node = NodeMetrics(self.registry)
         self.schedules = ScheduleMetrics(self.registry)
+        self.backup_stores = BackupStoreMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
             "Images of which this node's copy is damaged or gone.",

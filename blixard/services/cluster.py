@@ -26,6 +26,7 @@ class ClusterService:
         """Members and counts."""
         core, state = ctx.core, ctx.core.state
         vms, old_disks = list(state.vms_seen()), counted(state)
+        stores = () if ctx.call.principal.tenants else core.backups.health.values()
         return r.GetClusterStatusReply(
             cluster_id=state.cluster_id,
             leader=_leader(core),
@@ -39,6 +40,7 @@ class ClusterService:
             old_disks=len(old_disks),
             old_disk_bytes=sum(one.size_bytes for one in old_disks),
             split_brains=len(split_brains.unresolved(state)),
+            damaged_backups=sum(len(health.damaged_backups) for health in stores),
         )
 
     async def health_check(self, ctx: Request, request: r.HealthCheckRequest) -> r.HealthCheckReply:

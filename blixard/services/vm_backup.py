@@ -10,9 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from blixard.backups.manifest import Label, label_of
-from blixard.backups.packs import Damaged
 from blixard.backups.verifying import Verifier
-from blixard.backups.visit import Store
 from blixard.images.verifying import Progress
 from blixard.model import request_id
 from blixard.model import requests as r
@@ -24,7 +22,13 @@ from blixard.services.about import labels_of
 from blixard.services.core import Decision, Request
 from blixard.services.importing import Finished, watched
 from blixard.services.pages import page
-from blixard.services.vm_backup_keeping import Found, delete_backups, find
+from blixard.services.vm_backup_keeping import (
+    Found,
+    damage_warnings,
+    delete_backups,
+    find,
+    with_damage,
+)
 from blixard.services.vm_backup_taking import Moved, Taken, take_backup
 from blixard.state.cluster import ClusterState
 
@@ -71,6 +75,8 @@ async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.Li
         for label, why in found.unreadable.items()
         if not request.page_token
     )
+    backups = await with_damage(ctx.core, backups, store=request.store)
+    warnings += damage_warnings(backups)
     return r.ListVmBackupsReply(backups=backups, next_page_token=token, warnings=warnings)
 
 
@@ -94,7 +100,7 @@ async def verify_vm_backups(
         verifier = await visit.run(lambda store: Verifier(store.pieces, count))
 
         async def verify(backup: VmBackup, _progress: object) -> str | None:
-            return await visit.run(partial(_problem, verifier=verifier, label=label_of(backup)))
+            return await visit.run(lambda store: verifier.check(label_of(backup)))
 
         for backup in everyone:
             items = watched(partial(verify, backup), name="verify", total_bytes=0)
@@ -104,6 +110,7 @@ async def verify_vm_backups(
                         yield r.VerifyVmBackupsProgress(done_bytes=done)
                     elif item.result is not None:
                         yield r.VerifyVmBackupsProgress(done, backup=backup, problem=item.result)
+    await ctx.core.backups.refresh_health(request.store)
 
 
 async def delete_vm_backups(
@@ -215,14 +222,3 @@ def _note(action: str, store: str, backups: Collection[VmBackup]) -> NoteVmBacku
         tenant=common({one.tenant for one in backups}),
         backups=tuple(one.id for one in backups),
     )
-
-
-def _problem(store: Store, verifier: Verifier, label: Label) -> str | None:
-    """None where it was deleted meanwhile."""
-    try:
-        problem = verifier.problem(store.directory.manifest(label).body)
-    except FileNotFoundError:
-        return None
-    except Damaged as error:
-        problem = f"its manifest {error}"
-    return problem if store.directory.manifest_path(label).exists() else None

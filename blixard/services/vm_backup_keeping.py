@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.backups import marks
 from blixard.backups.manifest import Label, label_of
 from blixard.backups.packs import Damaged
 from blixard.backups.pruning import Freed
@@ -34,6 +37,26 @@ async def backups_of(core: Core, uuid: str = "", *, store: str) -> tuple[VmBacku
     return (await find(core, store, lambda label: uuid in {"", label.uuid})).backups
 
 
+async def with_damage(
+    core: Core, backups: Sequence[VmBackup], *, store: str
+) -> tuple[VmBackup, ...]:
+    """The same backups, with `damage` set on those that are marked. :raises BlixardError:"""
+    async with core.backups.visit(store) as visit:
+        return await visit.run(partial(_with_damage, backups=backups))
+
+
+def damage_warnings(backups: Sequence[VmBackup]) -> tuple[str, ...]:
+    """One warning for each VM that has damaged backups among these."""
+    counts = Counter(backup.name for backup in backups if backup.damage)
+    return tuple(damage_warning(name, count) for name, count in sorted(counts.items()))
+
+
+def damage_warning(name: str, count: int) -> str:
+    """Tells a user that a VM has damaged backups."""
+    subject = f"1 backup of {name} is" if count == 1 else f"{count} backups of {name} are"
+    return f"{subject} damaged and cannot be restored: see 'blixard vm backup list {name}'"
+
+
 async def delete_backups(core: Core, backups: Sequence[VmBackup], *, store: str) -> Freed:
     """Delete them, and free what no backup needs any more. :raises BlixardError:"""
     async with core.backups.visit(store) as visit:
@@ -55,6 +78,15 @@ def _found(store: Store, wanted: Callable[[Label], bool]) -> Found:
     return Found(tuple(backups), unreadable)
 
 
+def _with_damage(store: Store, backups: Sequence[VmBackup]) -> tuple[VmBackup, ...]:
+    directory = store.directory
+    marked = marks.damaged_backups(directory) & set(map(label_of, backups))
+    reasons = {label: marks.backup_damage(directory, label) for label in marked}
+    return tuple(
+        replace(backup, damage=reasons.get(label_of(backup)) or UNSET) for backup in backups
+    )
+
+
 def _delete(store: Store, labels: Sequence[Label]) -> int:
     """Durably: no manifest may come back after its pieces have gone."""
     size = 0
@@ -68,4 +100,6 @@ def _delete(store: Store, labels: Sequence[Label]) -> int:
             continue
     if size:
         paths[0].parent.sync()
+    for label in marks.damaged_backups(store.directory).intersection(labels):
+        marks.set_backup_damage(store.directory, label, "")
     return size

@@ -18,10 +18,12 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents, manifest, marks
 from blixard.backups.disk_copy import DiskCopy
+from blixard.backups.health import read_health
 from blixard.backups.lease import Purpose
 from blixard.backups.manifest import Body, Content, Manifest
 from blixard.backups.packs import Damaged
 from blixard.backups.together import each
+from blixard.backups.verifying import Assessor
 from blixard.backups.visit import Store, Visit
 from blixard.images.failures import storage_errors
 from blixard.images.verifying import Progress
@@ -32,6 +34,7 @@ from blixard.model.stored_spec import stored_spec
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.services.core import Core
+from blixard.services.vm_backup_keeping import damage_warning
 from blixard.vm.checkpoints import DiskReader, Reading
 
 _log = structlog.get_logger(__name__)
@@ -75,25 +78,45 @@ async def take_backup(
 ) -> Taken:
     """Back a VM up, unless the store has that backup. It may be cancelled at any point.
 
+    :param full: read all of the disks, and verify each piece that is reused from the store.
     :raises BlixardError: `Moved`, among others.
     """
     stores = core.backups
     store = stores.named(store)
     turn = _taking.setdefault((id(stores), store, uuid), asyncio.Lock())
-    async with turn, stores.places[store], stores.visit(store) as visit:
-        taking = _Taking(core, uuid, visit, progress or (lambda done, total: None))
+
+    async def attempt(*, full: bool) -> Taken:
+        async with stores.visit(store) as visit:
+            taking = _Taking(core, uuid, visit, progress or (lambda done, total: None))
+            return await taking.run(backup_id, schedule, full=full)
+
+    async with turn, stores.places[store]:
         try:
-            taken = await taking.run(backup_id, schedule, full=full)
-        except Damaged as error:
-            message = f"backup store {store} {error}: try again, which writes them anew"
-            raise BlixardError(Code.FAILED_PRECONDITION, message, field="store") from error
-        waiting = await visit.run(lambda at: marks.retired(at.directory))
-    if waiting:  # perhaps for this very backup
-        try:
+            taken = await attempt(full=full)
+        except Damaged as found:
+            _log.warning("a backup met damage and restarts as full", store=store, error=str(found))
+            try:
+                taken = await attempt(full=True)
+            except Damaged as error:
+                message = f"backup store {store} {error}: check its disks, and try again"
+                raise BlixardError(Code.FAILED_PRECONDITION, message, field="store") from error
+    warnings = await _after_backup(core, store, taken.backup)
+    return Taken(replace(taken.backup, store=store), (*taken.warnings, *warnings))
+
+
+async def _after_backup(core: Core, store: str, backup: VmBackup) -> tuple[str, ...]:
+    """Update the damage marks, and free space. The backup is complete, whatever fails here."""
+    stores, damaged = core.backups, 0
+    try:
+        async with stores.visit(store) as visit:
+            damaged = await visit.run(partial(_assess, uuid=backup.uuid))
+            stores.health[store] = await visit.run(lambda at: read_health(at.directory))
+            waiting = await visit.run(lambda at: marks.retired(at.directory))
+        if waiting:  # perhaps for this very backup
             await stores.prune(store, tries=1)
-        except BlixardError as error:
-            _log.warning("cannot free room in a backup store", store=store, error=str(error))
-    return taken._replace(backup=replace(taken.backup, store=store))
+    except BlixardError as error:
+        _log.warning("cannot tidy a backup store after a backup", store=store, error=str(error))
+    return (damage_warning(backup.name, damaged),) if damaged else ()
 
 
 class _Moment(NamedTuple):
@@ -121,6 +144,8 @@ class _Taking:
             return Taken(there)
         vm = await self._at_rest()
         await visit.run(lambda store: store.take_lease(Purpose.WRITE))
+        if full:
+            await visit.run(_verify_reused)
         if last is not None and last.image.sha256 != vm.image_sha256:
             last = None
         image = await self._image(vm, None if last is None else last.image)
@@ -301,6 +326,9 @@ class _Taking:
             variables=contents.of_bytes(pieces, moment.boot_state.variables),
             tpm=contents.of_bytes(pieces, moment.boot_state.tpm),
         )
+        while pieces.drop_damaged():
+            for _, content in body.contents():
+                contents.rewrite_lacking(pieces, content)
         pieces.flush()
         pieces.check_there()
         own_bytes = len(manifest.written(Manifest(backup, body)))
@@ -327,6 +355,20 @@ def _earlier(store: Store, uuid: str, backup_id: str) -> tuple[VmBackup | None, 
         with suppress(Damaged, FileNotFoundError):
             return None, directory.manifest(manifest.label_of(backup)).body
     return None, None
+
+
+def _verify_reused(store: Store) -> None:
+    store.pieces.verify_reused = True
+
+
+def _assess(store: Store, uuid: str) -> int:
+    """How many backups of a VM are damaged: a new one may have found damage or repaired it."""
+    health = read_health(store.directory)
+    if not health.damaged_packs and all(label.uuid != uuid for label in health.damaged_backups):
+        return 0
+    labels = [label for label in store.directory.labels() if label.uuid == uuid]
+    assessor = Assessor(store.pieces)
+    return sum(bool(assessor.check(label)) for label in labels)
 
 
 def _has(store: Store, contents_: Iterable[Content]) -> bool:

@@ -56,6 +56,11 @@ class Unpacking:
         self._total_bytes = await self._visit.run(
             lambda store: sum(contents.data_bytes(store.pieces, one) for one in disks)
         )
+        rest = [body.variables, body.tpm]
+        if await self._core.images.get(body.image.sha256) is None:
+            rest.append(body.image.content)
+        for content in rest:
+            await self._visit.run(partial(_check_known_damage, content=content))
         free = await _local(partial(free_bytes, self._core.files.vms))
         if self._total_bytes > free:  # guests stand still on a full disk
             raise BlixardError(
@@ -192,6 +197,10 @@ async def _local(call: Callable[[], T]) -> T:
         return await in_thread(call)
     except OSError as error:
         raise translate_os_error(error, "keeping the restored files") from error
+
+
+def _check_known_damage(store: Store, content: Content) -> None:
+    contents.check_known_damage(store.pieces, content)
 
 
 def _span(store: Store, content: Content, place: int) -> bytes:

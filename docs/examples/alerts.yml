@@ -60,6 +60,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "VMs whose backup by schedule {{ $labels.schedule }} is overdue: {{ $value }}"
+      - alert: BlixardBackupDamaged
+        expr: max by (job, store) (blixard_backup_store_damaged_backups) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Backups in store {{ $labels.store }} that cannot be restored: {{ $value }}"
       - alert: BlixardScheduledVmMissing
         expr: max by (job, schedule) (blixard_cluster_scheduled_vms{state="missing"}) > 0
         for: 1h

@@ -115,6 +115,10 @@ async def test_the_command(root: Path, capsys: pytest.CaptureFixture[str]) -> No
     for pack in files_of(root / "node1" / "local", "packs"):
         pack.unlink()
     assert "its image are missing or damaged" in await run("vm backup verify web1 --store local", 1)
+    assert "its image are missing or damaged" in await run("vm backup list web1 --store local")
+    assert "damaged backups: 2" in await run("vm backup stores --node node1")
+    status = await run(f"--endpoint unix://{root}/node1/api.sock status")
+    assert re.search(r"damaged backups +2: blixard vm backup list", status)
 
 
 KILLED_AT = """

@@ -1,4 +1,4 @@
-"""A real daemon whose backup store is a FUSE mount that hangs in the middle of a write."""
+"""A real daemon whose backup store is a FUSE mount that hangs in the middle of a backup."""
 
 from __future__ import annotations
 
@@ -95,14 +95,19 @@ def children(pid: int) -> list[int]:
 
 
 @pytest.mark.parametrize(
-    "backend", ["fake", pytest.param("libvirt", marks=[pytest.mark.libvirt, pytest.mark.long])]
+    ("backend", "hangs_at"),
+    [
+        ("fake", "write"),
+        ("fake", "read"),  # the first read is that of the store's marker file
+        pytest.param("libvirt", "write", marks=[pytest.mark.libvirt, pytest.mark.long]),
+    ],
 )
 def test_checkpoints_and_child_processes_go_on(
-    node: DaemonProcess, mount: FuseMount, pool: ThreadPoolExecutor, tmp_path: Path
+    node: DaemonProcess, mount: FuseMount, pool: ThreadPoolExecutor, tmp_path: Path, hangs_at: str
 ) -> None:
     image = tmp_path / "other.qcow2"
     subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", image, "1M"], check=True)
-    mount.hang_at_next("write")
+    mount.hang_at_next(hangs_at)
     stuck = pool.submit(back_up, node, HUNG, "nas")
     mount.wait_until("hung")
     assert not has_file_below(node.pid, mount.path)

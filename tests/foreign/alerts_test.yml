@@ -8,7 +8,15 @@ tests:
       - {series: 'blixard_cluster_backups_overdue{job="blixard", instance="n1", schedule="hourly"}', values: 1x9 0x50}
       - {series: 'blixard_cluster_scheduled_vms{job="blixard", schedule="hourly", state="missing"}', values: 1x90}
       - {series: 'blixard_cluster_scheduled_vms{job="blixard", schedule="nightly", state="waiting"}', values: 9x90}
+      - {series: 'blixard_backup_store_damaged_backups{job="blixard", instance="n1", store="nas"}', values: 3x60}
+      - {series: 'blixard_backup_store_damaged_backups{job="blixard", instance="n1", store="local"}', values: 0x60}
     alert_rule_test:
+      - alertname: BlixardBackupDamaged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, store: nas}
+            exp_annotations: {summary: "Backups in store nas that cannot be restored: 3"}
+      - {alertname: BlixardBackupDamaged, eval_time: 8m}
       - alertname: BlixardBackupOverdue
         eval_time: 20m
         exp_alerts:

@@ -40,6 +40,11 @@ class FuseMount:
     def resume(self) -> None:
         self._server.send_signal(signal.SIGCONT)
 
+    def detach(self) -> None:
+        """Unmount, if it is mounted, without waiting for the server."""
+        command = ["umount", "--lazy", "--no-canonicalize", str(self.path)]
+        subprocess.run(command, capture_output=True, check=False)
+
     def fail_reads(self, part: str, count: int, *, then_all: bool = False) -> None:
         """Answer `count` reads of paths that contain `part` with EIO; -1 means all of them.
 
@@ -67,11 +72,11 @@ def fuse_mount(root: Path, *, group: int | None = None) -> Iterator[FuseMount]:
     command = [sys.executable, "-m", "tests.support.fuse_server", *map(str, directories)]
     command += [] if group is None else [str(group)]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as server:
+        mount = FuseMount(root, server)
         try:
-            mount = FuseMount(root, server)
             mount.wait_until("mounted")
             yield mount
         finally:
             server.kill()  # this also frees every process that is stuck in the mount
             server.wait()
-            subprocess.run(["umount", "--lazy", "--no-canonicalize", root / "mount"], check=False)
+            mount.detach()

@@ -23,7 +23,7 @@ _LENGTHS = struct.Struct("<IQ")
 
 
 class Connect(Message, frozen=True):
-    """On the control socket: serve the connection that is attached to this message."""
+    """On the control socket: serve the attached connection. The first message has none."""
 
 
 class Operation(IntEnum):

@@ -23,6 +23,7 @@ class GetClusterStatusReply(Value, frozen=True):
     old_disks: int = 0
     old_disk_bytes: int = 0
     split_brains: int = 0
+    damaged_backups: int = 0
 
 
 class HealthCheckRequest(Value, frozen=True):

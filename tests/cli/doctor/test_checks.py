@@ -316,6 +316,21 @@ def test_clocks_that_agree_are_shown_with_their_offsets() -> None:
     assert (found.level.value, found.message) == ("ok", "a +0.0 s, b unknown")
 
 
+@pytest.mark.parametrize(
+    ("backups", "message", "remedy"),
+    [
+        (2, "store nas has damaged backups: 2", "blixard vm backup list --store nas"),
+        (0, "store nas has damaged pack files: 1", "blixard vm backup prune --store nas"),
+    ],
+)
+def test_damage_in_a_backup_store_is_a_warning(backups: int, message: str, remedy: str) -> None:
+    store = VmBackupStore(name="nas", free_bytes=2 << 30, damaged_backups=backups, damaged_packs=1)
+    findings = checks.judge(changed("daemon", stores=(store,)))
+    (finding,) = (finding for finding in findings if finding.check == "backups")
+    assert (finding.level, finding.message) == (Level.WARN, message)
+    assert remedy in finding.remedy
+
+
 def test_each_store_for_backups_has_a_line() -> None:
     stores = (
         VmBackupStore(name="nas", path="/mnt/nas", free_bytes=2 << 30),

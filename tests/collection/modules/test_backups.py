@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -46,6 +47,19 @@ def test_backups_are_taken_once_verified_and_deleted(task: Task, backup: Task) -
     assert "has no effect" in delete(max_age="30d", fails=True)["msg"]
     assert "which VMs" in backup(name="", fails=True)["msg"]
     assert backup(name="later", check=True)["changed"]
+
+
+def test_a_damaged_backup_is_shown_and_does_not_count_as_fresh(task: Task, backup: Task) -> None:
+    task("vm", name="web1", **SMALL)
+    backup(name="web1")
+    (store,) = task("backup_info", include=["stores"])["stores"]
+    (manifest,) = Path(store["path"]).glob("backups/*")
+    manifest.write_bytes(manifest.read_bytes()[:-2] + b"?\n")
+    backup(name="web1", state="verified", fails=True)
+    info = task("backup_info", include=["backups", "stores"])
+    assert info["backups"][0]["damage"] == "its manifest is damaged"
+    assert info["stores"][0]["damaged_backups"] == 1
+    assert backup(name="web1", max_age="1h")["changed"]
 
 
 def test_a_vm_is_restored_once_unless_it_is_replaced(task: Task, backup: Task) -> None:

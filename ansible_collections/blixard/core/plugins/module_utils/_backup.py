@@ -141,6 +141,7 @@ def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check
         listed = client.call("VmService/ListVmBackups", request)["backups"]
         # Those of an earlier VM of this name are listed too.
         good = [one for one in listed if one["uuid"] == vm["uuid"] and one["created_at_ms"] in (fresh or ())]
+        good = [backup for backup in good if not backup.get("damage")]
         if good:
             return {"new": False, "backup": good[-1], "warnings": []}
     if check_mode:

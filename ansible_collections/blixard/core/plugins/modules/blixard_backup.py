@@ -37,7 +37,7 @@ options:
     description: Take no backup of a VM that has one this new in the store, as V(20h), whoever took it.
     type: str
   full:
-    description: Read all of the disks, and not only what has changed.
+    description: Read all of the disks, and verify the data that is reused from the store.
     type: bool
     default: false
   backup:

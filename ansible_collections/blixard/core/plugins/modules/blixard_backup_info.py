@@ -59,16 +59,20 @@ EXAMPLES = r"""
 
 RETURN = r"""
 backups:
-  description: The backups, oldest first, with the keys of RV(blixard.core.blixard_backup#module:backups).
+  description:
+    - The backups, oldest first, with the keys of RV(blixard.core.blixard_backup#module:backups).
+    - A backup that is known to be damaged also has C(damage), which says why it cannot be restored.
   type: list
   elements: dict
   returned: when O(include) has it
 stores:
-  description: The node's stores. C(problem) says why one cannot be written to.
+  description:
+    - The node's stores. C(problem) says why one cannot be written to.
+    - C(damaged_backups) and C(damaged_packs) count the known damage. C(scrubbed_at_ms) is when the last scrub finished, or 0.
   type: list
   elements: dict
   returned: when O(include) has it
-  sample: [{name: nas, path: /mnt/nas/blixard, free_bytes: 4398046511104, problem: ""}]
+  sample: [{name: nas, path: /mnt/nas/blixard, free_bytes: 4398046511104, problem: "", damaged_backups: 0}]
 schedules:
   description: The schedules, with the keys of RV(blixard.core.blixard_backup_schedule#module:schedule).
   type: list

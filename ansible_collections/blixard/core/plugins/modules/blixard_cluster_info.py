@@ -97,6 +97,10 @@ cluster:
       description: Number of old disks whose guests kept running after the failover.
       type: int
       version_added: "0.11.0"
+    damaged_backups:
+      description: Number of backups that are known to be damaged, in the stores of the node that answers.
+      type: int
+      version_added: "0.11.0"
     ca_sha256:
       description: Fingerprint of the cluster's CA.
       type: str

@@ -1,0 +1,65 @@
+"""What is known about damage in a store, from the files in its `work`. Everything here blocks.
+
+The knowledge is kept in the store and not in the cluster's state, so all nodes and clusters that
+share a store see the same.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, NamedTuple
+
+import msgspec
+
+from blixard.backups import marks
+from blixard.backups.directory import PACK, Directory
+from blixard.backups.lease import Lease
+from blixard.backups.manifest import Label
+from blixard.backups.packs import Damaged
+
+_SCRUB_FILE = "scrub.json"
+_SCRUB_BYTES_MAX = 4096
+_Time = Annotated[int, msgspec.Meta(ge=0, le=250_000_000_000_000)]  # before the year 10000
+
+
+class ScrubState(msgspec.Struct, frozen=True):
+    """The progress of a store's scrub, from which any node can continue.
+
+    `cursor` is the last pack that an unfinished scrub has read; '' if none is unfinished.
+    `assessed_packs` is a digest of the packs that were marked as damaged at `assessed_at_ms`, when
+    all backups were last assessed.
+    """
+
+    finished_at_ms: _Time = 0
+    cursor: str = ""
+    assessed_at_ms: _Time = 0
+    assessed_packs: str = ""
+
+
+class Health(NamedTuple):
+    """The backups and packs that exist and are known to be damaged."""
+
+    damaged_backups: frozenset[Label] = frozenset()
+    damaged_packs: frozenset[str] = frozenset()
+    scrub: ScrubState = ScrubState()
+
+
+def read_health(directory: Directory) -> Health:
+    """Reads no pack, and lists the backups only if any is marked."""
+    backups = marks.damaged_backups(directory)
+    if backups:
+        backups &= set(directory.labels())
+    packs = directory.pack_sizes(filter(PACK.fullmatch, marks.damaged(directory)))
+    return Health(frozenset(backups), frozenset(packs), _read_scrub_state(directory))
+
+
+def write_scrub_state(directory: Directory, lease: Lease, state: ScrubState) -> None:
+    """Replace the file atomically."""
+    lease.publish(directory.work / _SCRUB_FILE, [msgspec.json.encode(state)])
+
+
+def _read_scrub_state(directory: Directory) -> ScrubState:
+    try:
+        data = (directory.work / _SCRUB_FILE).read(_SCRUB_BYTES_MAX)
+        return msgspec.json.decode(data, type=ScrubState)
+    except (FileNotFoundError, Damaged, msgspec.MsgspecError, UnicodeError, RecursionError):
+        return ScrubState()  # the scrub starts again from the first pack

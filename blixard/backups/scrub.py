@@ -1,0 +1,184 @@
+"""The periodic verification of a node's backup stores.
+
+A scrub reads all packs in the order of their names and marks the damaged ones. Then it assesses
+the backups, which finds missing packs and damaged manifests too. A large store takes days, so the
+work is done in slices: after each, the position is saved in the store and any node can continue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable
+from functools import partial
+
+import structlog
+from msgspec.structs import replace
+
+from blixard.backups.health import Health, ScrubState, read_health, write_scrub_state
+from blixard.backups.lease import Purpose
+from blixard.backups.manifest import Label
+from blixard.backups.pack_reader import PackReader
+from blixard.backups.packs import digest_of
+from blixard.backups.stores import Stores
+from blixard.backups.verifying import Assessor
+from blixard.backups.visit import Store, Visit
+from blixard.model.errors import BlixardError
+
+_log = structlog.get_logger(__name__)
+
+FIRST_POLL_SECONDS = 15.0
+POLL_SECONDS = 300.0
+"""How often a node reads a store's marks, and checks whether a scrub is due."""
+SLICE_SECONDS = 300.0
+REASSESS_MS = 3_600_000
+"""How often damaged backups are assessed again: a backup of any VM may have repaired them."""
+_CLOCK_SKEW_MS = 600_000
+
+
+def scrub_is_due(state: ScrubState, now_ms: int, interval_ms: int) -> bool:
+    """:param interval_ms: 0 turns scrubs off."""
+    if not interval_ms:
+        return False
+    never = not state.finished_at_ms
+    return never or bool(state.cursor) or _has_passed(state.finished_at_ms, now_ms, interval_ms)
+
+
+def assessment_is_due(health: Health, now_ms: int) -> bool:
+    """Whether the marks on backups may no longer follow from the marks on packs."""
+    if health.scrub.assessed_packs != _digest(health):
+        return True
+    stale = _has_passed(health.scrub.assessed_at_ms, now_ms, REASSESS_MS)
+    return stale and bool(health.damaged_backups)
+
+
+class Scrubber:
+    """Scrubs one store, and keeps `Stores.health` up to date.
+
+    :param interval_ms: from the end of a scrub to the start of the next; 0 for no scrubs.
+    """
+
+    def __init__(
+        self,
+        stores: Stores,
+        name: str,
+        *,
+        interval_ms: int,
+        bytes_per_second: int,
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._stores, self._name, self._now_ms = stores, name, now_ms
+        self._interval_ms, self._bytes_per_second = interval_ms, bytes_per_second
+
+    async def run(self) -> None:
+        """Until cancelled. The first scrub waits for one poll, so a start causes no load."""
+        await asyncio.sleep(FIRST_POLL_SECONDS)
+        await self._stores.refresh_health(self._name)
+        failing = False
+        while True:
+            # Nodes that claim the store at the same moment both give up, so they must drift apart.
+            await asyncio.sleep(POLL_SECONDS * random.uniform(0.8, 1.0))  # noqa: S311 - no secret
+            try:
+                while await self.step():
+                    pass
+                failing = False
+            except BlixardError as error:
+                if not failing:  # a read-only store fails at every poll
+                    _log.warning("cannot scrub a backup store", store=self._name, error=str(error))
+                failing = True
+
+    async def step(self) -> bool:
+        """Do one slice of what is due; whether more is left. :raises BlixardError:"""
+        async with self._stores.visit(self._name) as visit:
+            health = await self._health(visit)
+            due = scrub_is_due(health.scrub, self._now_ms(), self._interval_ms)
+            if not (due or assessment_is_due(health, self._now_ms())):
+                return False
+            if not await visit.run(_claim):
+                return False
+            state = (await self._health(visit)).scrub  # another node may have just finished
+            if due := scrub_is_due(state, self._now_ms(), self._interval_ms):
+                state = replace(state, cursor=await self._read_packs(visit, state.cursor))
+            finished = due and not state.cursor
+            health = await self._health(visit)
+            if finished or assessment_is_due(health, self._now_ms()):
+                await self._assess(visit)
+                state = replace(
+                    state, assessed_at_ms=self._now_ms(), assessed_packs=_digest(health)
+                )
+            if finished:
+                state = replace(state, finished_at_ms=self._now_ms())
+            await visit.run(partial(_save, state=state))
+            health = await self._health(visit)
+        if finished:
+            log = _log.error if health.damaged_backups else _log.info
+            log(
+                "scrubbed a backup store",
+                store=self._name,
+                damaged_backups=len(health.damaged_backups),
+                damaged_packs=len(health.damaged_packs),
+            )
+        return due and not finished
+
+    async def _health(self, visit: Visit) -> Health:
+        health = await visit.run(lambda store: read_health(store.directory))
+        self._stores.health[self._name] = health
+        return health
+
+    async def _read_packs(self, visit: Visit, cursor: str) -> str:
+        """Verify the packs after `cursor` for one slice; the new cursor, or '' at the end."""
+        names = await visit.run(lambda store: store.directory.pack_names())
+        deadline = time.monotonic() + SLICE_SECONDS
+        for pack in (name for name in names if name > cursor):
+            await self._paced(visit, partial(_verify_pack, pack=pack))
+            if time.monotonic() >= deadline:
+                return pack
+        return ""
+
+    async def _assess(self, visit: Visit) -> None:
+        # The labels come first: the packs of a backup exist before its manifest does.
+        labels = await visit.run(lambda store: store.directory.labels())
+        assessor = await visit.run(lambda store: Assessor(store.pieces))
+        for label in labels:
+            await self._paced(visit, partial(_assess_backup, assessor=assessor, label=label))
+
+    async def _paced(self, visit: Visit, read: Callable[[Store], int]) -> None:
+        """:param read: returns how many bytes it has read."""
+        started = time.monotonic()
+        seconds = await visit.run(read) / self._bytes_per_second
+        await asyncio.sleep(max(0.0, started + seconds - time.monotonic()))
+
+
+def _has_passed(since_ms: int, now_ms: int, interval_ms: int) -> bool:
+    # A time in the future was written by a wrong clock, and must not postpone the work.
+    return not -_CLOCK_SKEW_MS <= now_ms - since_ms < interval_ms
+
+
+def _digest(health: Health) -> str:
+    names = " ".join(sorted(health.damaged_packs))
+    return digest_of(names.encode()).hex() if names else ""
+
+
+def _claim(store: Store) -> bool:
+    return not store.take_lease(Purpose.SCRUB).others(Purpose.SCRUB)
+
+
+def _save(store: Store, state: ScrubState) -> None:
+    assert store.lease is not None
+    write_scrub_state(store.directory, store.lease, state)
+
+
+def _verify_pack(store: Store, pack: str) -> int:
+    reader = PackReader(store.directory)
+    try:
+        reader.verify(pack)
+    finally:
+        reader.close()
+    return reader.read_bytes
+
+
+def _assess_backup(store: Store, assessor: Assessor, label: Label) -> int:
+    before = store.pieces.reader.read_bytes
+    assessor.check(label)
+    return store.pieces.reader.read_bytes - before

@@ -1,0 +1,80 @@
+"""A store on a real FUSE mount that fails reads, denies access, or is replaced while it hangs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.backups import visit
+from tests.support.fuse_mount import FuseMount, fuse_mount, needs_fuse
+from tests.support.node import InProcessNode
+from tests.support.vm_backups import back_up, init, listed, refusal, verdicts
+
+pytestmark = needs_fuse
+
+NOBODY = 65534
+
+
+@pytest.fixture
+def mount(tmp_path: Path) -> Iterator[FuseMount]:
+    with fuse_mount(tmp_path / "fuse") as made:
+        yield made
+
+
+async def use(node: InProcessNode, mount: FuseMount) -> None:
+    await node.stop()
+    node.with_backups(str(mount.path))
+    await node.start()
+
+
+def marks(mount: FuseMount) -> list[str]:
+    return sorted(path.name.partition("-")[0] for path in (mount.backing / "work").iterdir())
+
+
+async def test_only_a_lasting_eio_is_damage(mount: FuseMount, node: InProcessNode) -> None:
+    await use(node, mount)
+    await init(node)
+    backup = await back_up(node)
+
+    mount.fail_reads("/packs/", 1)  # a table
+    assert await verdicts(node) == {backup.id: ""}
+    mount.fail_reads("/packs/", 1)  # a piece: this node's index has the table
+    assert (await back_up(node)).incremental
+    assert marks(mount) == []
+
+    mount.fail_reads("/packs/", -1, then_all=True)
+    assert "Input/output error" in (await refusal(back_up(node))).message
+    assert marks(mount) == [], "the whole store was unreachable"
+
+    mount.fail_reads("/packs/", -1)
+    assert all((await verdicts(node)).values())
+    assert marks(mount) == ["damaged", "unrestorable", "unrestorable"]
+
+
+async def test_denied_access_names_the_remedies(node: InProcessNode, tmp_path: Path) -> None:
+    with fuse_mount(tmp_path / "fuse", group=NOBODY) as mount:
+        await use(node, mount)
+        for call in (init, back_up):
+            message = (await refusal(call(node))).message
+            assert "Permission denied" in message
+            assert "--allow-other" in message
+            assert "no_root_squash" in message
+
+
+async def test_a_hung_mount_can_be_replaced_without_a_restart(
+    mount: FuseMount, node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await use(node, mount)
+    await init(node)
+    mount.hang_at_next("read")
+    with monkeypatch.context() as patched:
+        patched.setattr(visit, "FIRST_SECONDS", 0.5)
+        assert "does not answer" in (await refusal(listed(node))).message
+    mount.wait_until("hung")
+    assert "does not answer" in (await refusal(init(node))).message
+    mount.detach()
+    await init(node)
+    backup = await back_up(node)
+    assert (await listed(node)).backups == (backup,)
