@@ -98,6 +98,7 @@ class ImageImports:
             return
         with fields(source="path"):
             async with self._arrivals.importing(), open_source(ctx.core, request.path) as fd:
+                facts = await in_thread(lambda: os.fstat(fd))  # its mount may hang
                 items = follow(
                     lambda progress, stepped: ctx.core.images.import_fd(
                         fd,
@@ -107,7 +108,7 @@ class ImageImports:
                         published=Published(progress=stepped, sha512=sums.sha512),
                     ),
                     name=f"import {request.path}",
-                    total_bytes=os.fstat(fd).st_size,
+                    total_bytes=facts.st_size,
                 )
                 async with aclosing(self._recorded(ctx, request, items)) as told:
                     async for item in told:
