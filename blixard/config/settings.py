@@ -278,7 +278,7 @@ class Images(msgspec.Struct, frozen=True, kw_only=True):
     scrub_interval_hours: Annotated[
         int,
         _meta(
-            "How often each stored image is read again to find damage. 0: never.",
+            "How often each stored image and VM replica is read again to find damage. 0: never.",
             unit="hours",
             ge=0,
             le=87600,

@@ -11,6 +11,8 @@ EVERY_SECONDS = 60
 EVERY_SECONDS_MAX = 86_400
 FULL = "its disk is full"
 """How the error of a copy begins whose holder has no room for it."""
+DAMAGED = "the copy is damaged"
+"""How the error of a replica begins that failed verification. Version 0.10.0 says the same."""
 
 
 class Protect(Value, frozen=True):

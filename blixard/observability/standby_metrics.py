@@ -38,6 +38,16 @@ class StandbyMetrics:
             ("result",),
             registry=registry,
         )
+        self.scrubbed_bytes = Counter(
+            "blixard_standby_scrub_bytes_total",
+            "Bytes of replicas on this node that were read to verify them.",
+            registry=registry,
+        )
+        self.damage_found = Counter(
+            "blixard_standby_damage_found_total",
+            "Replicas on this node that failed verification.",
+            registry=registry,
+        )
 
     def set_vms(self, late: Collection[bool], ages: Collection[int]) -> None:
         """Whether the copies of each protected VM are late, and the age of its newest one."""

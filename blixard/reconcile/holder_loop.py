@@ -13,6 +13,7 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import LoseStandby
+from blixard.reconcile.replica_scrub import ReplicaScrub
 from blixard.reconcile.standby_ports import Serve, StandbyPorts
 from blixard.standby.index import Damaged
 from blixard.standby.receiving import receive
@@ -32,6 +33,8 @@ class HolderLoop:
     def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports.vms
         self._ways = ports.ways
+        self._found_damage = ports.found_damage
+        self._scrub = ReplicaScrub(ports)
         self._on_failure = on_failure
         self._bell = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
@@ -41,7 +44,8 @@ class HolderLoop:
     def start(self) -> None:
         """Begin; the backend must be open."""
         self._ways.serve(self._admit)
-        for work in (self._follow_state(), self._run()):
+        self._ports.standbys.on_damage = self._on_damage
+        for work in (self._follow_state(), self._run(), self._scrub.run()):
             self._tasks.append(spawn(work, name="holder", on_failure=self._on_failure))
 
     async def close(self) -> None:
@@ -55,6 +59,10 @@ class HolderLoop:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _on_damage(self) -> None:
+        self._found_damage()
+        self._bell.set()
 
     async def _admit(self, peer: str, uuid: str, epoch: int) -> Serve:
         await self._catch_up()
@@ -93,6 +101,7 @@ class HolderLoop:
         def ended(task: asyncio.Task[None]) -> None:
             connection.close()
             del self._arrivals[task]
+            self._scrub.ring(uuid)
             if not self._holds(uuid):
                 self._bell.set()
 
@@ -104,8 +113,21 @@ class HolderLoop:
 
     async def _follow_state(self) -> None:
         ports = self._ports
-        async for _ in ports.watch(lambda: (ports.state().holdings.get(ports.node),)):
+
+        def watched() -> tuple[object, ...]:
+            # A late report of the VM's node can list a damaged replica as complete again.
+            state = ports.state()
+            listed = any(self._is_listed(uuid) for uuid in ports.standbys.damaged)
+            return state.holdings.get(ports.node), state.vms if listed else None
+
+        async for _ in ports.watch(watched):
             self._bell.set()
+
+    def _is_listed(self, uuid: str) -> bool:
+        """Whether the cluster counts on this node's replica of a VM."""
+        vm = self._ports.state().vms.get(uuid)
+        replica = None if vm is None else vm.standby_on(self._ports.node)
+        return replica is not None and replica.is_whole
 
     async def _run(self) -> None:
         while True:
@@ -135,8 +157,10 @@ class HolderLoop:
         node, state = self._ports.node, self._ports.state()
         for uuid in state.holdings.get(node, ()):
             vm = state.vms[uuid]
-            if (one := vm.standby_on(node)) is None or not one.is_whole or vm.node == node:
+            if (one := vm.standby_on(node)) is None or not one.is_whole:
                 continue
+            if vm.node == node and uuid not in self._ports.standbys.damaged:
+                continue  # the replica is becoming the VM's disks
             try:
                 why = "" if await self._ports.standbys.whole(uuid) else "the copy there is gone"
             except Damaged as error:

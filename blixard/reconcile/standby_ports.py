@@ -34,9 +34,16 @@ class StandbyWays(Protocol):
 class StandbyPorts:
     """`vms` is what the node's VMs are worked on with. `now_ms` is Unix time. `sent` hears of the
     bytes of each attempt to renew a copy, and whether it worked.
+
+    Replicas are scrubbed every `scrub_interval_seconds` (0: never). `scrubbed` is called with the
+    bytes read, and `found_damage` once for each replica that fails verification.
     """
 
     vms: Ports
     ways: StandbyWays
     now_ms: Callable[[], int]
     sent: Callable[[int, bool], None]
+    scrub_interval_seconds: float
+    scrub_bytes_per_second: int
+    scrubbed: Callable[[int], None]
+    found_damage: Callable[[], None]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import secrets
+import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -13,12 +14,16 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_bytes
+from blixard.standby import boot as boot_file
+from blixard.standby import health as health_file
 from blixard.standby import index as index_file
 from blixard.standby.disks import Disks, OpenDisks
-from blixard.standby.index import Arriving, Damaged, Delta, Index, Kept, Point
+from blixard.standby.health import Health, Stamp, stamp
+from blixard.standby.index import ROOT, Arriving, Damaged, Delta, Index, Kept, Point, checksum_file
 from blixard.standby.pieces import DeltaWriter, Piece, read_piece
 from blixard.vm import extents
-from blixard.vm.checkpoints import Extent
+from blixard.vm.checkpoints import BLOCK_BYTES, Extent
+from blixard.vm.disk_check import QUICK_CHECK_BYTES
 from blixard.vm.files import make_directory, write_private
 
 DELTAS_MAX = 8
@@ -49,6 +54,8 @@ class Arrival:
             0 <= one.offset < one.offset + one.length <= kept.size_bytes for one in piece.extents
         ):
             raise BlixardError(Code.INVALID_ARGUMENT, "a piece lies outside of the VM's disks")
+        if any(extent.offset % BLOCK_BYTES for extent in piece.extents):
+            raise BlixardError(Code.INVALID_ARGUMENT, "a piece does not consist of whole blocks")
         if piece.disk in self._waiting:
             await in_thread(partial(self._delta.add, kept.file, piece, data))
         else:
@@ -60,19 +67,67 @@ class Copy:
     """For one user at a time; see `StandbyStore.opened`. Its methods may raise OSError."""
 
     def __init__(self, disks: Disks) -> None:
-        self._disks = disks
+        self.disks = disks
         self.directory = disks.directory
         self.index = Index()
+        self.health = Health()
 
     def load(self) -> None:
-        """Read the index, and remove what a crash has left. Blocks. :raises Damaged:"""
+        """Read the index, remove what a crash has left, and make the checks that cost nothing.
+
+        Blocks. :raises Damaged: for a missing or truncated file, or a changed index or boot state.
+        """
+        self.health = health_file.read(self.directory)
+        index_file.verify(self.directory)
         self.index = index = index_file.read(self.directory)
         if index.sealed is not None or not self.directory.exists():
             return
-        index_file.tidy(self.directory, index)
+        deltas = (*index.deltas, *((index.arriving.delta,) if index.arriving else ()))
+        least = {delta.file: delta.length for delta in deltas}
+        least |= {name: left.size for name, left in self.health.stamps.items()}
         for name in sorted(index.files) if index.newest is not None else ():
-            if not (self.directory / name).exists():
-                raise Damaged(self.directory / name, "is missing")
+            path = self.directory / name
+            if not path.exists():
+                raise Damaged(path, "is missing")
+            if (size := path.stat().st_size) < least.get(name, 0):
+                raise Damaged(path, f"is truncated: it has {size} of {least[name]} bytes")
+        for point in filter(None, (index.whole, index.newest)):
+            boot_file.read(self.directory, point)
+        # Only now: a damaged index of version 0.10.0 could name the wrong files.
+        index_file.tidy(self.directory, index)
+        covered = {n for n in self.health.covered if (self.directory / checksum_file(n)).exists()}
+        if lost := (self.health.covered - covered) & index.disk_files:
+            self._write_health(replace(_suspect(self.health), covered=self.health.covered - lost))
+
+    async def check_structure(self, up_to_bytes: float = 0) -> None:
+        """Check the disk files that are no longer than this, and any that changed unexpectedly.
+
+        An unexpected change also requests a scrub, since only that can tell what was changed.
+
+        :raises Damaged:
+        """
+        if (point := self.index.whole) is None:
+            return
+        stamps = await in_thread(partial(self._stamps, point.files))
+        changed = {name for name, now in stamps.items() if now != self.health.stamps.get(name)}
+        for key, disk in point.disks.items():
+            if disk.file in changed or stamps[disk.file].size <= up_to_bytes:
+                path = self.directory / disk.file
+                base = str(self.disks.image_path(point.image)) if key == ROOT else ""
+                if problem := await self.disks.backend.check_disk(str(path), base_path=base):
+                    raise Damaged(path, problem)
+        if changed:
+            health = _suspect(self.health)
+            await self.save_health(replace(health, stamps=health.stamps | stamps))
+
+    async def save_health(self, health: Health) -> None:
+        """Replace what is known about the replica's integrity."""
+        await in_thread(partial(self._write_health, health))
+
+    async def discard(self) -> None:
+        """Remove all data, so that the next checkpoint arrives in full."""
+        await self.save(Index())
+        await self.save_health(Health())
 
     async def save(self, index: Index) -> None:
         """The one step by which the copy becomes another."""
@@ -127,13 +182,15 @@ class Copy:
         writer = DeltaWriter(self.directory, delta)
         try:
             await in_thread(partial(self._prepare, point, plan, waiting, boot))
-            async with self._disks.opened(point) as disks:
+            async with self.disks.opened(point) as disks:
                 for key in point.disks.keys() - waiting:
                     await disks.writer(key)  # one that is empty has a file too
                 arrival = Arrival(point, waiting, disks, writer)
                 yield arrival
             delta = await in_thread(writer.sync)
             owed = await in_thread(partial(_owed, plan, arrival.done))
+            if written := {point.disks[key].file for key in point.disks.keys() - waiting}:
+                await in_thread(partial(self._note_written, written))
             await self.save(_after(index, Arriving(point=point, delta=delta, owed=owed)))
         except BaseException:
             await in_thread(self._tidy)
@@ -147,13 +204,19 @@ class Copy:
         deltas = self.index.deltas
         return len(deltas) >= MERGE_DELTAS or sum(one.length for one in deltas) >= MERGE_BYTES
 
-    async def merge(self) -> None:
-        """Write the deltas to the disks, and give these their sizes. :raises Damaged:"""
+    async def merge(self, check_up_to_bytes: float = QUICK_CHECK_BYTES) -> None:
+        """Check the disks, write the deltas to them, and give them their sizes.
+
+        :param check_up_to_bytes: as for `check_structure`. By default the tables of a very long
+            file are left to the scrub, since they would cost far more than the changes.
+        :raises Damaged:
+        """
         index = self.index
         if index.whole is None:
             return
+        await self.check_structure(check_up_to_bytes)
         files = index.whole.files
-        async with self._disks.opened(index.whole) as disks:
+        async with self.disks.opened(index.whole) as disks:
             for key in index.whole.disks:
                 await disks.writer(key)
             for delta in index.deltas:
@@ -163,7 +226,30 @@ class Copy:
                     file, piece, data, offset = await in_thread(read)
                     if file in files:  # else that disk has begun anew since, or is gone
                         await disks.write(piece, data)
-        await self.save(replace(index, deltas=()))
+        await in_thread(partial(self._note_written, files))
+        if index.deltas:
+            await self.save(replace(index, deltas=()))
+
+    def _stamps(self, files: set[str]) -> dict[str, Stamp]:
+        return {name: stamp(self.directory / name) for name in files}
+
+    def _note_written(self, files: set[str]) -> None:
+        """Record the stamps of disk files that were just written and closed."""
+        health, kept = self.health, self.index.disk_files
+        stamps = {name: left for name, left in health.stamps.items() if name in kept}
+        self._write_health(
+            replace(
+                health,
+                stamps=stamps | self._stamps(files),
+                covered=(health.covered & kept) | (files - kept),
+                verified_at=health.verified_at if kept else time.time(),
+            )
+        )
+
+    def _write_health(self, health: Health) -> None:
+        if health != self.health:
+            health_file.write(self.directory, health)
+            self.health = health
 
     def _make_directory(self) -> None:
         if not self.directory.exists():
@@ -201,6 +287,11 @@ class Copy:
         if self.directory.exists():
             self.index = index_file.read(self.directory)
             index_file.tidy(self.directory, self.index)
+
+
+def _suspect(health: Health) -> Health:
+    """The record that requests a scrub from the beginning."""
+    return replace(health, verified_at=0.0, position=None)
 
 
 def _owed(

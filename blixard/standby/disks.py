@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
 
-from blixard.standby.index import ROOT, Point
+from blixard.aiokit.blocking import in_thread
+from blixard.standby.checksums import Checksums
+from blixard.standby.index import ROOT, Point, checksum_file
 from blixard.standby.pieces import Piece
 from blixard.vm.backend import Overlay
 from blixard.vm.checkpoints import Checkpoints, DiskWriter
 from blixard.vm.files import translate_os_error
+from blixard.vm.overlay import read_header
 
 
 @contextmanager
@@ -31,6 +35,7 @@ class OpenDisks:
         self._point = point
         self._stack = stack
         self._writers: dict[str, DiskWriter] = {}
+        self._checksums: dict[str, Checksums] = {}
 
     async def writer(self, key: str) -> DiskWriter:
         """That of a disk, whose file is made or grown where it has to be."""
@@ -47,17 +52,20 @@ class OpenDisks:
                 )
             opened = disks.backend.write_disk(path, kept.size_bytes, base=base)
             self._writers[key] = await self._stack.enter_async_context(opened)
+            checksums = disks.checksums(point, key)
+            self._checksums[key] = await self._stack.enter_async_context(checksums)
         return self._writers[key]
 
     async def write(self, piece: Piece, data: bytes | memoryview) -> None:
-        """Write a piece to its disk."""
+        """Write a piece to its disk, and record the checksums of its blocks."""
         writer = await self.writer(piece.disk)
         writes = (
             writer.zero(at.offset, at.length) if at.zero else writer.write(at.offset, part)
             for at, part in piece.parts(data)
         )
+        recording = in_thread(partial(_record, self._checksums[piece.disk], piece, data))
         # All of them end before the file is closed, also where one fails.
-        for result in await asyncio.gather(*writes, return_exceptions=True):
+        for result in await asyncio.gather(*writes, recording, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
 
@@ -77,3 +85,28 @@ class Disks:
         """When the block is left without an error, what was written is on stable storage."""
         async with AsyncExitStack() as stack:
             yield OpenDisks(self, point, stack)
+
+    @asynccontextmanager
+    async def checksums(self, point: Point, key: str) -> AsyncIterator[Checksums]:
+        """The checksums of a disk. They are durable when the block is left without an error."""
+
+        def open_file() -> Checksums:
+            path = self.directory / checksum_file(point.disks[key].file)
+            return Checksums(path, self._image_bytes(point) if key == ROOT else 0)
+
+        checksums = await in_thread(open_file, undo=Checksums.close)
+        try:
+            yield checksums
+            await in_thread(checksums.sync)
+        finally:
+            checksums.close()
+
+    def _image_bytes(self, point: Point) -> int:
+        path = self.image_path(point.image)
+        header = read_header(path) if point.image_format == "qcow2" else None
+        return path.stat().st_size if header is None else header.size_bytes
+
+
+def _record(checksums: Checksums, piece: Piece, data: bytes | memoryview) -> None:
+    for extent, part in piece.parts(data):
+        checksums.record(extent, part)

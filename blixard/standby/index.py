@@ -4,9 +4,12 @@
 
     <data>/standby/<uuid>/
       index
+      index-<digest>         empty; its name is the checksum of the index
       disk-<drawn>.qcow2     a disk, as the VM's own file would be
       delta-<drawn>          pieces that are still to be written to such disks
       boot-<digest>          firmware variables and TPM state
+      sums-<drawn>           the checksums of that disk's blocks, see standby.checksums
+      health                 what verification has found, see standby.health
 
 The whole copy is its disks with its deltas written over them, in order. To do that twice does no
 harm. A file that the index does not name is of no use. Every function blocks.
@@ -17,14 +20,17 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+from blake3 import blake3
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.standby import DAMAGED
 from blixard.vm.checkpoints import Extent
-from blixard.vm.files import fsync_path, write_private
+from blixard.vm.files import PRIVATE_MODE, fsync_path, write_private
 
 ROOT = "root"
 """The key of the root disk; that of a volume is its UUID."""
+HEALTH_FILE = "health"
 _NAME = "index"
 
 
@@ -32,7 +38,14 @@ class Damaged(BlixardError):
     """A file of a copy is missing, or is not what was written."""
 
     def __init__(self, path: Path, why: str) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, f"the copy is damaged: {path} {why}")
+        super().__init__(Code.FAILED_PRECONDITION, f"{DAMAGED}: {path} {why}")
+        self.path = path
+        self.why = why
+
+
+def checksum_file(disk_file: str) -> str:
+    """The name of the file with the checksums of a disk file."""
+    return f"sums-{disk_file.removeprefix('disk-').removesuffix('.qcow2')}"
 
 
 class Kept(Value, frozen=True):
@@ -109,8 +122,13 @@ class Index(Value, frozen=True):
         return self.whole if self.arriving is None else self.arriving.point
 
     @property
+    def disk_files(self) -> set[str]:
+        """The names of the disk files of the complete checkpoint and of the arriving one."""
+        return {name for point in (self.whole, self.newest) if point for name in point.files}
+
+    @property
     def files(self) -> set[str]:
-        """The names of all files that are of use."""
+        """The names of all files that the replica cannot do without."""
         names = {_NAME, *(delta.file for delta in self.deltas)}
         if self.arriving is not None and self.arriving.delta.length:
             names.add(self.arriving.delta.file)
@@ -126,19 +144,33 @@ def read(directory: Path) -> Index:
         return msgspec.msgpack.decode((directory / _NAME).read_bytes(), type=Index)
     except FileNotFoundError:
         return Index()
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, UnicodeError) as error:
         raise Damaged(directory / _NAME, f"cannot be read: {error}") from error
+
+
+def verify(directory: Path) -> None:
+    """Compare the index with its checksum; version 0.10.0 wrote none. :raises Damaged:"""
+    path, markers = directory / _NAME, _markers(directory)
+    if markers and path.exists() and _marker(path.read_bytes()) not in markers:
+        raise Damaged(path, "has other content than was written")
 
 
 def write(directory: Path, index: Index) -> None:
     """Replace it durably, and then remove what it does not name."""
-    write_private(directory / _NAME, msgspec.msgpack.encode(index))
+    path, content = directory / _NAME, msgspec.msgpack.encode(index)
+    # Both versions have a checksum before the rename, so that a crash leaves a valid pair.
+    if not _markers(directory) and path.exists():
+        (directory / _marker(path.read_bytes())).touch(PRIVATE_MODE)
+    (directory / _marker(content)).touch(PRIVATE_MODE)
+    fsync_path(directory)
+    write_private(path, content)
     tidy(directory, index)
 
 
 def tidy(directory: Path, index: Index) -> None:
-    """Remove the files that it does not name."""
-    used = index.files
+    """Remove the files that it does not name, except for what is kept to verify the others."""
+    used = index.files | {HEALTH_FILE, *map(checksum_file, index.disk_files)}
+    used.add(_marker(msgspec.msgpack.encode(index)))
     for path in directory.iterdir():
         if path.name not in used:
             path.unlink()
@@ -148,3 +180,11 @@ def forget(directory: Path) -> None:
     """Remove the index before anything else: no part of a copy may pass for the whole."""
     (directory / _NAME).unlink(missing_ok=True)
     fsync_path(directory)
+
+
+def _marker(content: bytes) -> str:
+    return f"{_NAME}-{blake3(content).hexdigest(16)}"
+
+
+def _markers(directory: Path) -> set[str]:
+    return {path.name for path in directory.glob(f"{_NAME}-*")}

@@ -42,13 +42,14 @@ async def receive(
     try:
         async with store.opened(uuid, interrupt=wire.cut) as copy:
             await check_permit()  # it may have been long in coming
-            await _load(copy, epoch)
-            try:
-                await _take(wire, copy, epoch, check_permit)
-            except Damaged:
-                await copy.save(Index())  # the next checkpoint comes as a whole
-                raise
-            await _merge(copy)
+            usable = await _load(store, copy, epoch)
+            plan, state = await _ask_for_plan(wire, copy, usable, epoch)
+            if usable is not copy.index:
+                # Not earlier: only a sender that has got this far has sound disks to send.
+                await store.discard(copy)
+            async with store.marking_damage(copy):
+                await _take(wire, copy, plan, state, check_permit)
+            await _merge(store, copy)
     except Broken as error:
         _log.info("a checkpoint has not come whole", uuid=uuid, why=error.message)
     except BlixardError as error:
@@ -56,24 +57,23 @@ async def receive(
         await _refuse(wire, error)
 
 
-async def _load(copy: Copy, epoch: int) -> None:
-    """Begin anew where what is here is of no use."""
+async def _load(store: StandbyStore, copy: Copy, epoch: int) -> Index:
+    """The replica's own index if a sender can build on it, or else an empty one."""
     try:
-        await in_thread(copy.load)
-    except Damaged as error:
-        _log.error("a standby copy begins anew", error=error.message)
-        await copy.save(Index())
-    index = copy.index
-    if index.sealed is not None and epoch > index.sealed:
-        await copy.save(Index())
-    elif index.sealed is not None:
+        await store.load(copy)
+        if copy.index.sealed is None:
+            async with store.marking_damage(copy):
+                await copy.check_structure()
+            return copy.index
+    except Damaged:
+        return Index()
+    if epoch <= copy.index.sealed:
         raise BlixardError(Code.PERMISSION_DENIED, "the VM has a newer permit by now")
+    return Index()
 
 
-async def _take(
-    wire: Wire, copy: Copy, epoch: int, check_permit: Callable[[], Awaitable[None]]
-) -> None:
-    index = copy.index
+async def _ask_for_plan(wire: Wire, copy: Copy, index: Index, epoch: int) -> tuple[Plan, bytes]:
+    """Tell the sender what it can build on; returns its plan and the boot state that follows."""
     size = 0 if index.whole is None else await in_thread(copy.size_bytes)
     owed = {} if index.arriving is None else index.arriving.owed
     await wire.send(Has(index.whole, size, index.newest, owed), patience=SILENT_SECONDS)
@@ -84,8 +84,14 @@ async def _take(
         raise wire.nonsense()
     if not has_state and await in_thread(partial(boot.digest, bytes(state))) != told.boot:
         raise _changed(wire)
+    return plan, bytes(state)
+
+
+async def _take(
+    wire: Wire, copy: Copy, plan: Plan, state: bytes, check_permit: Callable[[], Awaitable[None]]
+) -> None:
     broken = None
-    async with copy.arrival(copy.point_for(told, plan.new), plan.extents, bytes(state)) as arrival:
+    async with copy.arrival(copy.point_for(plan.point, plan.new), plan.extents, state) as arrival:
         try:
             await _pieces(wire, arrival)
         except Broken as error:
@@ -110,16 +116,13 @@ async def _pieces(wire: Wire, arrival: Arrival) -> None:
         await arrival.put(message, data)
 
 
-async def _merge(copy: Copy) -> None:
+async def _merge(store: StandbyStore, copy: Copy) -> None:
     """The sender does not wait for this. Where it fails, it is tried after the next checkpoint."""
     try:
         with file_errors("merging the copy"):
-            try:
-                if copy.merge_is_due:
+            if copy.merge_is_due:
+                async with store.marking_damage(copy):
                     await copy.merge()
-            except Damaged:
-                await copy.save(Index())
-                raise
     except BlixardError as error:
         _log.error("cannot merge a standby copy", uuid=copy.directory.name, error=error.message)
 

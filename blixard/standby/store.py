@@ -4,25 +4,31 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import math
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.standby import boot
+from blixard.standby import health as health_file
 from blixard.standby import index as index_file
 from blixard.standby.copy import Copy
 from blixard.standby.disks import Disks, file_errors
+from blixard.standby.health import Health
 from blixard.standby.index import ROOT, Damaged, Point
+from blixard.standby.verifying import scrub_step, verify_all
 from blixard.vm import boot_state
 from blixard.vm.checkpoints import Checkpoints
 from blixard.vm.files import (
+    MEDIA_ERRORS,
     PRIVATE_MODE,
     commit_partial,
     fsync_path,
@@ -36,6 +42,8 @@ _COPY_BYTES = 1 << 20
 _UUID = "-".join("?" * count for count in (8, 4, 4, 4, 12))
 """Whatever else is there, as lost+found, is not ours."""
 
+_log = structlog.get_logger(__name__)
+
 
 def _nothing() -> None:
     pass
@@ -43,6 +51,9 @@ def _nothing() -> None:
 
 class StandbyStore:
     """All methods raise BlixardError alone.
+
+    A replica that fails verification is marked as damaged, and `on_damage` is called. Its files
+    stay until a sound source replaces them: they may be the last data of the VM.
 
     :param image_path: where an image lies, by its SHA-256. A root disk needs its own there.
     """
@@ -55,6 +66,9 @@ class StandbyStore:
         self._image_path = image_path
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._interrupts: dict[str, Callable[[], None]] = {}
+        # Also kept in memory, since a failing disk may not take the mark.
+        self._damage: dict[str, tuple[str, str]] = {}
+        self.on_damage: Callable[[], None] = _nothing
 
     @asynccontextmanager
     async def opened(
@@ -73,15 +87,100 @@ class StandbyStore:
             finally:
                 del self._interrupts[uuid]
 
+    def is_busy(self, uuid: str) -> bool:
+        """Whether the replica is open, in which case `opened` would interrupt its user."""
+        lock = self._locks.get(uuid)
+        return lock is not None and lock.locked()
+
+    @property
+    def damaged(self) -> Collection[str]:
+        """The UUIDs of the VMs whose replicas this process knows to be damaged."""
+        return self._damage.keys()
+
+    @asynccontextmanager
+    async def marking_damage(self, copy: Copy) -> AsyncIterator[None]:
+        """Mark the open replica if the block finds it damaged. The error is raised again."""
+        try:
+            try:
+                yield
+            except OSError as error:
+                if error.errno not in MEDIA_ERRORS:
+                    raise
+                path = Path(error.filename or copy.directory)
+                raise Damaged(path, f"cannot be read: {error.strerror}") from error
+        except Damaged as error:
+            uuid, damage = copy.directory.name, (error.path.name, error.why)
+            is_new = uuid not in self._damage and copy.health.damage is None
+            self._damage[uuid] = damage
+            with suppress(OSError):
+                await copy.save_health(replace(copy.health, damage=damage))
+            if is_new:
+                _log.error("a replica is damaged", uuid=uuid, error=error.message)
+                self.on_damage()
+            raise
+
+    async def load(self, copy: Copy) -> None:
+        """Load an open replica. :raises Damaged: also if it was marked earlier."""
+        async with self.marking_damage(copy):
+            await in_thread(copy.load)
+            if copy.index.sealed is None:
+                self._refuse_marked(copy.directory, copy.health)
+
+    async def discard(self, copy: Copy) -> None:
+        """Empty an open replica, which also removes its mark."""
+        await copy.discard()
+        self._damage.pop(copy.directory.name, None)
+
+    async def health(self, uuid: str) -> Health | None:
+        """The record of a replica that can be scrubbed; None if it is incomplete or damaged."""
+        directory = self._layout.standby / uuid
+
+        def read() -> Health | None:
+            index, health = index_file.read(directory), health_file.read(directory)
+            usable = index.whole is not None and index.sealed is None and health.damage is None
+            return health if usable else None
+
+        with suppress(Damaged), file_errors("reading the copy"):
+            return None if uuid in self._damage else await in_thread(read)
+        return None
+
+    async def check(self, uuid: str, *, request_scrub: bool) -> None:
+        """Check the files and the structure of a replica, but not the data in its disks."""
+        with suppress(Damaged):
+            async with self.opened(uuid) as copy, self.marking_damage(copy):
+                await self.load(copy)
+                if copy.index.whole is not None and copy.index.sealed is None:
+                    await copy.check_structure(math.inf)
+                    if request_scrub:
+                        await copy.save_health(replace(copy.health, verified_at=0.0))
+
+    async def scrub(self, uuid: str, budget_bytes: int) -> int:
+        """Verify about so many further bytes of a replica; returns how many were read."""
+        with suppress(Damaged):
+            async with self.opened(uuid) as copy, self.marking_damage(copy):
+                await self.load(copy)
+                if copy.index.whole is not None and copy.index.sealed is None:
+                    return await scrub_step(copy, copy.index.whole, budget_bytes)
+        return 0
+
+    def _refuse_marked(self, directory: Path, health: Health) -> None:
+        if (damage := self._damage.get(directory.name, health.damage)) is not None:
+            raise Damaged(directory / damage[0], damage[1])
+
     async def uuids(self) -> set[str]:
         """The VMs of which there is anything here."""
         with file_errors("listing the copies"):
             return await in_thread(lambda: {path.name for path in self._layout.standby.glob(_UUID)})
 
     async def whole(self, uuid: str) -> Point | None:
-        """The checkpoint that `hand_over` would give, or has given; None where there is none."""
+        """The checkpoint that `hand_over` would give, or has given; None where there is none.
+
+        :raises Damaged: if the replica is marked as damaged, or its index is.
+        """
+        directory = self._layout.standby / uuid
         with file_errors("reading the copy"):
-            return (await in_thread(partial(index_file.read, self._layout.standby / uuid))).whole
+            self._refuse_marked(directory, await in_thread(partial(health_file.read, directory)))
+            return (await in_thread(partial(index_file.read, directory))).whole
 
     async def remove(self, uuid: str, *, unless: Callable[[], bool] = bool) -> None:
         """Remove the copy of a VM. `unless` is asked when nobody else has it."""
@@ -90,10 +189,12 @@ class StandbyStore:
                 if await in_thread(copy.directory.exists):
                     await in_thread(partial(index_file.forget, copy.directory))
                 await in_thread(partial(remove_directory, copy.directory))
+                self._damage.pop(uuid, None)
 
     async def hand_over(self, vm: VmRecord, volumes: Collection[str]) -> Point:
         """Make the newest whole copy the VM's own root disk, volumes and boot state on this node.
 
+        The replica is verified first, even if it is marked: a read error may have passed.
         All is durable on return. After a crash or an error, call it again; once it has returned,
         it only gives the same checkpoint. Nobody can write the copy any more whose permit is not
         newer than that of `vm`.
@@ -104,7 +205,8 @@ class StandbyStore:
             file lies where one of its disks belongs; RESOURCE_EXHAUSTED for a full disk.
         """
         async with self.opened(vm.uuid) as copy:
-            await in_thread(copy.load)
+            async with self.marking_damage(copy):
+                await in_thread(copy.load)
             if (point := copy.index.whole) is None:
                 why = f"this node has no whole copy of VM {vm.name}"
                 raise BlixardError(Code.FAILED_PRECONDITION, why)
@@ -114,8 +216,8 @@ class StandbyStore:
             places |= {one: self._layout.volume(one) for one in point.volumes if one in volumes}
             if copy.index.sealed is None:
                 await in_thread(partial(_check_free, places.values()))
-                await copy.merge()
-                await in_thread(partial(boot.read, copy.directory, point))
+                async with self.marking_damage(copy):
+                    await verify_all(copy, point)
                 await copy.save(replace(copy.index, arriving=None, sealed=vm.permit_epoch))
             await in_thread(partial(self._place, vm, copy.directory, point, places))
             await copy.save(replace(copy.index, handed=True))

@@ -118,6 +118,26 @@ class DiskWriter(Protocol):
         ...
 
 
+class StoredDisk(Protocol):
+    """A disk that no domain has, open for reading.
+
+    Its methods raise FAILED_PRECONDITION if the file cannot be read.
+    """
+
+    @property
+    def size_bytes(self) -> int:
+        """Its size as a guest would see it."""
+        ...
+
+    async def own_extents(self, offset: int, length: int) -> Sequence[Extent]:
+        """The blocks in this part that the file itself has, as opposed to its image."""
+        ...
+
+    async def read(self, offset: int, length: int) -> bytes:
+        """READ_BYTES_MAX at most. Several calls may be under way at once."""
+        ...
+
+
 class Checkpoints(Protocol):
     """See blixard.vm.backend.Backend for what all methods have in common."""
 
@@ -159,5 +179,21 @@ class Checkpoints(Protocol):
         to is undefined until it is written again; the others are as they were.
 
         Raises RESOURCE_EXHAUSTED when the disk is full.
+        """
+        ...
+
+    def read_disk(self, path: str) -> AbstractAsyncContextManager[StoredDisk]:
+        """Open the file of a volume or of a root disk that no domain has."""
+        ...
+
+    async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
+        """Check the structure of a disk's file without changing it.
+
+        Returns what is wrong, as the predicate of a sentence about the file; '' if the file is
+        sound or missing. An exception means that the check could not run.
+
+        :param uuid: the domain that may have the disk. It cannot start during the check. If its
+            guest is running, only the header is checked.
+        :param base_path: the image that the file must be built on; '' accepts any.
         """
         ...

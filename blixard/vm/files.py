@@ -15,6 +15,8 @@ DIRECTORY_MODE = 0o711
 PRIVATE_MODE = 0o600
 PARTIAL_SUFFIX = ".partial"
 
+MEDIA_ERRORS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
+"""How disks and file systems report that stored data is damaged."""
 _EXHAUSTED = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 
 

@@ -21,6 +21,7 @@ _V3_LENGTH_OFFSET = 100
 _BACKING_FORMAT = 0xE2792ACA
 _BITMAPS = 0x23852875
 _BITMAPS_FIELDS = struct.Struct(">I4xQQ")  # how many, length and offset of their directory
+_INCOMPATIBLE_LAST_BYTE, _CORRUPT = 79, 2
 _AUTOCLEAR_LAST_BYTE = 95
 _END = 0
 
@@ -48,6 +49,11 @@ def parse_header(data: bytes) -> Qcow2Header:
         backing_path=backing.decode("utf-8", "surrogateescape"),
         backing_format=_extension(data, version, _BACKING_FORMAT).decode("ascii", "replace"),
     )
+
+
+def is_marked_corrupt(data: bytes) -> bool:
+    """Whether QEMU has flagged the image with this valid header; it then refuses to write to it."""
+    return _FIXED.unpack_from(data)[1] >= 3 and bool(data[_INCOMPATIBLE_LAST_BYTE] & _CORRUPT)
 
 
 def bitmap_directory(data: bytes) -> tuple[int, int, int]:

@@ -157,7 +157,7 @@ async def test_a_damaged_delta_is_never_handed_over(holder: Holder) -> None:
     assert not holder.layout.vm(VM.uuid).disk.exists()
 
 
-@pytest.mark.parametrize("step", range(1, 8))
+@pytest.mark.parametrize("step", range(1, 9))
 @pytest.mark.parametrize("other_disk", [False, True])
 async def test_handing_over_goes_on_after_a_failure_at_any_rename(
     holder: Holder, monkeypatch: pytest.MonkeyPatch, step: int, other_disk: bool
@@ -174,7 +174,7 @@ async def test_handing_over_goes_on_after_a_failure_at_any_rename(
 
     monkeypatch.setattr(Path, "rename", failing)
     expected = ("changed", {ROOT: {1: b"a", 2: b"x"}, VOLUME: {0: b"v", 1: b"w"}})
-    if step < 7:
+    if step < 8:
         with pytest.raises(BlixardError, match="Input/output error"):
             await holder.recovered()
     assert await holder.recovered() == expected

@@ -188,6 +188,8 @@ class Host:
         self.tunnels = Tunnels()
         self.ways = Ways(self)
         self.sent: list[tuple[int, bool]] = []
+        self.scrub_interval_seconds = 3600.0
+        self.scrubs, self.damage_found = Watermark(), Watermark()
         self.number = len(hosts) + 1
         self.layout = Layout(self.root)
         self.backend: FakeBackend
@@ -243,6 +245,10 @@ class Host:
             ways=self.ways,
             now_ms=lambda: time.time_ns() // 1_000_000,
             sent=lambda count, whole: self.sent.append((count, whole)),
+            scrub_interval_seconds=self.scrub_interval_seconds,
+            scrub_bytes_per_second=1 << 40,
+            scrubbed=lambda count: self.scrubs.advance(self.scrubs.value + 1),
+            found_damage=lambda: self.damage_found.advance(self.damage_found.value + 1),
         )
         self.protect = ProtectLoop(standbys, on_failure=self.defects.append)
         self.holder = HolderLoop(standbys, on_failure=self.defects.append)

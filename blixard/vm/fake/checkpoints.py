@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -11,10 +11,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.model.boot_state import BootState
-from blixard.vm import boot_state
+from blixard.vm import boot_state, extents
 from blixard.vm.backend import ON, Domain, DomainState, Overlay
 from blixard.vm.check import check_path, check_size, check_uuid
-from blixard.vm.checkpoints import DiskWriter, Reading
+from blixard.vm.checkpoints import DiskWriter, Extent, Reading, StoredDisk
 from blixard.vm.fake import content
 from blixard.vm.fake import volumes as fake_volumes
 from blixard.vm.fake.content import Content, Mark
@@ -34,6 +34,9 @@ class _Reader:
         self.size_bytes = disk.size_bytes
         self.incremental = since is not None and disk.follows(since)
         self.extents = disk.written(since if self.incremental else None)
+
+    async def own_extents(self, offset: int, length: int) -> Sequence[Extent]:
+        return extents.within(self.extents, [Extent(offset, length)])
 
     async def read(self, offset: int, length: int) -> bytes:
         check_part(offset, length, self.size_bytes)
@@ -60,7 +63,7 @@ class _Writer:
 
 class FakeCheckpoints(FakeDomains):
     """A part of FakeBackend. Faults are also asked for as ``checkpoint:read`` and, with the path
-    for a uuid, as ``write_disk:write`` and ``write_disk:close``.
+    for a uuid, as ``write_disk:write``, ``write_disk:close`` and ``read_disk:read``.
     """
 
     @asynccontextmanager
@@ -90,6 +93,18 @@ class FakeCheckpoints(FakeDomains):
         size = await asyncio.to_thread(_opened, Path(path), size_bytes, base)
         yield _Writer(path, size, partial(self._inject, "write_disk:write", path))
         self._inject("write_disk:close", path)
+
+    @asynccontextmanager
+    async def read_disk(self, path: str) -> AsyncIterator[StoredDisk]:
+        check_path("path", path)
+        self._enter("read_disk", path)
+        disk = await asyncio.to_thread(Content, path)
+        yield _Reader(disk, None, partial(self._inject, "read_disk:read", path))
+
+    async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
+        check_path("path", path)
+        self._enter("check_disk", uuid or path)
+        return await asyncio.to_thread(content.find_damage, path, base_path)
 
     async def _take(self, uuid: str, chain: str, since: str, turn: Turn) -> Reading:
         record = self._record(uuid)

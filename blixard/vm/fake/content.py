@@ -127,6 +127,22 @@ def zero(path: Path | str, offset: int, length: int) -> None:
     _append(path, _RECORD.pack(_MAGIC, offset, length, True))
 
 
+def find_damage(path: Path | str, base_path: str = "") -> str:
+    """See Checkpoints.check_disk. Only the first line of a disk has a structure."""
+    try:
+        with Path(path).open("rb") as file:
+            line = file.readline(BLOCK_BYTES)
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise translate_os_error(error, f"checking {path}") from error
+    if not line.startswith((b"fake ", b"QFI")):  # the second came with an imported VM
+        return "has a damaged header"
+    if base_path and not line.endswith(f" on {base_path}\n".encode()):
+        return f"is not built on {base_path!r}"
+    return ""
+
+
 def drop_torn(path: Path | str) -> None:
     """Cut off the part of a record that a killed process left at the end."""
     if torn := Content(path).torn_bytes:

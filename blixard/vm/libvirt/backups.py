@@ -100,6 +100,12 @@ def look(connect: Any, /, *, original: Original, owner: str) -> Source:
     )
 
 
+def is_on(connect: Any, /, *, uuid: str, owner: str) -> bool:
+    """Whether the domain exists and has a QEMU process."""
+    domain = _domain(connect, uuid, owner)
+    return domain is not None and bool(domain.isActive())
+
+
 def begin(connect: Any, /, *, uuid: str, owner: str, boot: int, files: Mapping[str, str]) -> Began:
     """Begin to copy disks, by their names in the domain, into new files that stand alone.
 

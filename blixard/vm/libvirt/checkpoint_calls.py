@@ -8,8 +8,9 @@ from pathlib import Path
 
 from blixard.vm.backend import Overlay
 from blixard.vm.check import check_path, check_size, check_uuid
-from blixard.vm.checkpoints import DiskWriter, Reading
-from blixard.vm.libvirt import nbd_files
+from blixard.vm.checkpoints import DiskWriter, Reading, StoredDisk
+from blixard.vm.disk_check import find_damage
+from blixard.vm.libvirt import nbd_files, stored_disk
 from blixard.vm.libvirt.readings import Readings
 from blixard.vm.readings import check_chain
 
@@ -39,3 +40,12 @@ class CheckpointCalls:
         await self._readings.before_writing(path)
         async with nbd_files.written(file, size_bytes, base) as writer:
             yield writer
+
+    def read_disk(self, path: str) -> AbstractAsyncContextManager[StoredDisk]:
+        return stored_disk.opened(Path(check_path("path", path)))
+
+    async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
+        file = Path(check_path("path", path))
+        if uuid:
+            return await self._readings.check_disk(check_uuid(uuid), file, base_path)
+        return await find_damage(file, base_path=base_path)

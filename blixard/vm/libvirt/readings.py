@@ -17,6 +17,7 @@ from blixard.vm.backend import Domain
 from blixard.vm.bitmap_files import Which
 from blixard.vm.checkpoints import Reading
 from blixard.vm.copying import IS_SAVED, not_to_copy
+from blixard.vm.disk_check import find_damage
 from blixard.vm.libvirt import backups, bitmaps, nbd, nbd_files, pulling
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.bitmaps import SeenDisk, Survey
@@ -84,6 +85,16 @@ class Readings:
         if chain in await self.chains(uuid):
             async with self._jobs.turns.take(uuid):
                 await self._serial.run(uuid, end())
+
+    async def check_disk(self, uuid: str, path: Path, base_path: str) -> str:
+        """As Checkpoints.check_disk, for a disk of this domain."""
+
+        async def check() -> str:
+            look = partial(backups.is_on, uuid=uuid, owner=self._owner)
+            in_use = await self._guests.call(f"look at domain {uuid}", look)
+            return await find_damage(path, base_path=base_path, in_use=in_use)
+
+        return await self._serial.run(uuid, check(), cut=True)
 
     async def before_change(self, uuid: str, why: str) -> None:
         """Before disks move or grow; in the domain's serial work, as all that follows here."""
