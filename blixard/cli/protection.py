@@ -49,10 +49,12 @@ def brief(vm: Vm) -> str:
     """For a table: how old the newest whole copy is, and where the whole ones are."""
     if (seen := vm.status.protection) is None:
         return ""
+    damaged = ",".join(replica.node for replica in seen.copies if replica.damaged)
     if not seen.taken_at_ms:
-        return "none yet"
+        return f"damaged on {damaged}" if damaged else "none yet"
     nodes = ",".join(one.node for one in seen.copies if one.taken_at_ms)
-    return f"{_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
+    usable = f"{_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
+    return f"{usable}, damaged on {damaged}" if damaged else usable
 
 
 def details(vm: Vm) -> Iterator[tuple[str, str]]:
@@ -67,6 +69,8 @@ def details(vm: Vm) -> Iterator[tuple[str, str]]:
 
 
 def _copy(one: Standby) -> str:
+    if one.damaged:
+        return f"{one.node}: damaged"
     if not one.taken_at_ms:
         return f"{one.node}: not whole yet"
     age = f"{_age(one.age_seconds)} old" if one.age_seconds else "up to date"

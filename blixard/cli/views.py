@@ -25,7 +25,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
         (
             (
                 vm.spec.name,
-                vm.status.state.value,
+                vm.status.state.value + (" (disk damaged)" if vm.status.disk_damage else ""),
                 vm.node,
                 str(vm.spec.vcpus),
                 format_mib(vm.spec.memory_mib),
@@ -49,6 +49,7 @@ def vm_details(vm: Vm, *, made: bool = True) -> str:
             ("description", spec.description),
             ("state", status.state.value if made else ""),
             ("message", status.message),
+            ("disk damage", status.disk_damage),
             ("asked for", vm.power.value),
             ("node", vm.node),
             ("home", vm.home),

@@ -20,6 +20,7 @@ from blixard.services.core import Certificates
 from blixard.services.protection import age_seconds, is_late
 from blixard.state import split_brains
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_damage import known_damage
 from blixard.state.old_disks import counted
 
 _DISK_SECONDS = 3.0
@@ -53,6 +54,11 @@ def update_standbys(metrics: Metrics, state: ClusterState, here: str, now_ms: in
     protected = [vm for vm in state.vms.values() if vm.spec.protect.copies]
     metrics.standbys.set_vms(
         [is_late(vm, now_ms) for vm in protected], [age_seconds(vm, now_ms) for vm in protected]
+    )
+    vms = state.vms.values()
+    metrics.standbys.damaged.labels("disk").set(sum(bool(known_damage(vm)) for vm in vms))
+    metrics.standbys.damaged.labels("replica").set(
+        sum(any(replica.is_damaged for replica in vm.kept_standbys) for vm in protected)
     )
     held = (state.vms[uuid].standby_on(here) for uuid in state.holdings.get(here, ()))
     metrics.standbys.held_bytes.set(sum(one.size_bytes for one in held if one and one.is_whole))

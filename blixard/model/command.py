@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.base import Value
+from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules, Placing
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
@@ -650,6 +651,7 @@ Body = (
     | ReportOldDisk
     | DeleteOldDisk
     | ReportSplitBrain
+    | ReportDiskDamage
 )
 
 

@@ -6,6 +6,7 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.cluster import Role
+from blixard.model.disk_damage import DiskDamageRecord
 from blixard.model.errors import Code
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import ImageFormat, Placing, SourceFile
@@ -116,6 +117,8 @@ class VmRecord(Value, frozen=True):
 
     `standbys` are its copies on other nodes; UNSET where there are none. `recovery` is the last
     time that it started from one; UNSET where it never has.
+
+    `disk_damage` lists the disks that failed their check; UNSET for none and before level 13.
     """
 
     name: str
@@ -154,6 +157,7 @@ class VmRecord(Value, frozen=True):
     restoring: Restoring | UnsetType = UNSET
     standbys: tuple[StandbyRecord, ...] | UnsetType = UNSET
     recovery: RecoveryRecord | UnsetType = UNSET
+    disk_damage: tuple[DiskDamageRecord, ...] | UnsetType = UNSET
 
     @property
     def owner(self) -> str:

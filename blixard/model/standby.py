@@ -32,6 +32,7 @@ class Standby(Value, frozen=True):
 
     `age_seconds` is how much of the guest's work it may lack: 0 where that has been off since.
     `late`: it is not whole, or much older than the interval. `message` says what is in the way.
+    `damaged`: it failed verification, and cannot be used until it is rebuilt.
     """
 
     node: str = ""
@@ -40,6 +41,7 @@ class Standby(Value, frozen=True):
     size_bytes: int = 0
     late: bool = False
     message: str = ""
+    damaged: bool = False
 
 
 class Protection(Value, frozen=True):
@@ -80,6 +82,11 @@ class StandbyRecord(Value, frozen=True):
     def is_whole(self) -> bool:
         """Whether the VM could be started from it."""
         return bool(self.checkpoint)
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether it failed verification and was not rebuilt since."""
+        return not self.is_whole and self.error.startswith(DAMAGED)
 
 
 class ReportStandbys(Value, frozen=True, tag="report_standbys"):

@@ -202,7 +202,8 @@ class VmStatus(Value, frozen=True):
 
     `agent_connected`: a guest agent is there, and `addresses` are those that it tells. `vcpus`
     and `memory_mib` are what the running guest has now; 0 while it is off. `machine` is its machine
-    type. `protection` is None for a VM without standby copies.
+    type. `protection` is None for a VM without standby copies. `disk_damage` says which of its own
+    disks failed their check; '' for none.
     """
 
     state: VmState = VmState.CREATING
@@ -215,6 +216,7 @@ class VmStatus(Value, frozen=True):
     memory_mib: int = 0
     machine: str = ""
     protection: Protection | None = None
+    disk_damage: str = ""
 
 
 class SnapshotState(StrEnum):

@@ -38,6 +38,12 @@ class StandbyMetrics:
             ("result",),
             registry=registry,
         )
+        self.damaged = Gauge(
+            "blixard_cluster_damaged_vms",
+            "VMs with known damage, by whether it is in their own disks or in a replica.",
+            ("part",),
+            registry=registry,
+        )
         self.scrubbed_bytes = Counter(
             "blixard_standby_scrub_bytes_total",
             "Bytes of replicas on this node that were read to verify them.",

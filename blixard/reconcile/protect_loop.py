@@ -13,6 +13,7 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
 from blixard.model.standby import StandbyRecord
+from blixard.reconcile.disk_checks import check_suspects
 from blixard.reconcile.plan import is_off
 from blixard.reconcile.protector import Protector
 from blixard.reconcile.residents import Residents
@@ -47,7 +48,8 @@ class ProtectLoop:
 
     def start(self) -> None:
         """Begin; the backend must be open."""
-        for work in (self._follow_state(), self._look_regularly()):
+        checks = check_suspects(self._ports.vms)
+        for work in (self._follow_state(), self._look_regularly(), checks):
             self._tasks.append(spawn(work, name="protect", on_failure=self._on_failure))
 
     async def send_last_changes(self, uuid: str) -> None:

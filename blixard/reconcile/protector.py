@@ -25,6 +25,7 @@ from blixard.scheduler.standbys import holders
 from blixard.standby.index import Point
 from blixard.standby.sending import CHAIN_PREFIX, chain_for, send
 from blixard.standby.wire import Wire
+from blixard.state.disk_damage import known_damage
 from blixard.state.silence import silent_since
 
 _log = structlog.get_logger(__name__)
@@ -134,14 +135,17 @@ class Protector:
         size = await in_thread(partial(_allocated, self._files(vm))) if _unsized(vm) else 0
         size = max(size, 0, *(one.size_bytes for one in vm.kept_standbys))
         nodes = holders(self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms())
+        if known_damage(vm) and vm.spec.protect.copies:
+            # No other node could get a replica now, so even a damaged one is worth keeping.
+            nodes = tuple(kept.node for kept in vm.kept_standbys if kept.node != vm.node)
         await self._drop(self._holders.keys() - nodes)
         for node in nodes:
             self._holders.setdefault(node, _Holder())
         wake = self._begin_due(vm)
         if not nodes:
-            await self._end_chains(nodes)  # first: afterwards nobody looks at this VM any more
+            await self._end_chains(vm, nodes)  # first: afterwards nobody looks at this VM any more
         wake = min(wake, await self._report(vm, [self._newest(vm, node, size) for node in nodes]))
-        await self._end_chains(nodes)
+        await self._end_chains(vm, nodes)
         return wake
 
     def _newest(self, vm: VmRecord, node: str, size_bytes: int = 0) -> StandbyRecord:
@@ -160,7 +164,7 @@ class Protector:
             if vm.standby_on(node) is None:
                 continue  # it would not let this node in yet
             one = self._newest(vm, node)
-            if plan.is_current(vm, one) or plan.lacks_image(self._ports.vms.state(), vm, node):
+            if plan.is_held_back(self._ports.vms.state(), vm, one):
                 holder.asked = self._asked
                 continue
             if silent_since(self._ports.vms.state(), node):
@@ -206,9 +210,10 @@ class Protector:
                 holder.failures = 1
             holder.retry_at = self._now() + plan.retry_seconds(holder.failures)
             if not gave_way or holder.failures >= _CONFLICTS_UNTOLD:
-                if error.message[:_ERROR_LENGTH] != one.error:
+                why = plan.error_after(one, error.message)[:_ERROR_LENGTH]
+                if why != one.error:
                     _log.warning("a copy is late", vm=vm.name, node=one.node, error=error.message)
-                one = replace(one, error=error.message[:_ERROR_LENGTH])
+                one = replace(one, error=why)
                 holder.asked = max(holder.asked, asked)
         finally:
             holder.task = None
@@ -262,11 +267,13 @@ class Protector:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _end_chains(self, nodes: tuple[str, ...]) -> None:
+    async def _end_chains(self, vm: VmRecord, nodes: tuple[str, ...]) -> None:
         """Those of nodes that are no holders: each costs the guest a bitmap."""
         backend, wanted = self._ports.vms.backend, set(map(chain_for, nodes))
         if wanted == self._chains or any(one.task for one in self._holders.values()):
             return
+        if known_damage(vm):
+            return  # removing a bitmap would write to the damaged file
         defined = await backend.observe(self._uuid) is not None
         for chain in await backend.chains(self._uuid) - wanted if defined else ():
             if chain.startswith(CHAIN_PREFIX):

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from msgspec import UNSET
 
 from blixard.model.record import VmRecord
-from blixard.model.standby import StandbyRecord
+from blixard.model.standby import DAMAGED, FULL, StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_damage import known_damage
 from blixard.state.permits import why_busy
 
 RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
@@ -36,6 +37,18 @@ def shuts_down_first(state: ClusterState, vm: VmRecord) -> bool:
 def is_current(vm: VmRecord, one: StandbyRecord) -> bool:
     """Whether a copy has all there is, and will until somebody does something to the VM."""
     return bool(one.at_rest) and one.at_rest == vm.rest
+
+
+def is_held_back(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> bool:
+    """Whether a replica gets no renewal for now: it needs none, or must not get one, or cannot."""
+    return is_current(vm, replica) or bool(known_damage(vm)) or lacks_image(state, vm, replica.node)
+
+
+def error_after(replica: StandbyRecord, failure: str) -> str:
+    """The error of a replica whose renewal has failed. Damage stays visible until the rebuild."""
+    if replica.is_damaged and not failure.startswith((DAMAGED, FULL)):
+        return f"{DAMAGED}, and is not rebuilt yet: {failure}"
+    return failure
 
 
 def lacks_image(state: ClusterState, vm: VmRecord, holder: str) -> bool:

@@ -6,6 +6,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
+from blixard.reconcile.disk_checks import report_damage
 from blixard.reconcile.ports import Ports
 from blixard.state.cluster import ClusterState
 from blixard.state.old_disks import why_in_the_way
@@ -47,6 +48,7 @@ async def take_copy(ports: Ports, record: VmRecord) -> None:
         if not record.deleting:
             why = f"its copy cannot become its disk: {error.message}"
             raise BlixardError(error.code, why) from error
+    await report_damage(ports, record, ())  # the damaged disks stayed on the old node
     await ports.propose(
         FinishRecovery(uuid=record.uuid, epoch=record.permit_epoch, copy_at_ms=copy_at_ms)
     )

@@ -25,6 +25,10 @@ class VolumeFiles:
         self._path = path
         self._serial = SerialWork()
 
+    def path(self, uuid: str) -> Path:
+        """The file of the volume with this UUID."""
+        return self._path(uuid)
+
     def disk(self, volume: VolumeRecord, *, read_only: bool) -> Disk:
         """The volume as a disk of a domain."""
         return Disk(name=volume.name, path=str(self._path(volume.uuid)), read_only=read_only)

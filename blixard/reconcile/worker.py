@@ -26,6 +26,7 @@ from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.addresses import due
 from blixard.reconcile.cloning import clone
+from blixard.reconcile.disk_checks import check_before_start
 from blixard.reconcile.domain_names import substitute_name, with_available_name
 from blixard.reconcile.image_progress import Waiting
 from blixard.reconcile.image_wait import ImageWait
@@ -207,6 +208,8 @@ class Worker:
     async def _take(self, step: Step, record: VmRecord, seen: Observation | None) -> None:
         if step in _ON_AN_IMAGE:  # outside of a place: it may be long in coming
             await check_disk(self._ports, record)
+            if step is Step.START and seen is not None and is_off(seen):
+                await check_before_start(self._ports, record)
             if not await self._images.come(record, discs=step is Step.DEFINE):
                 return
         if step in _IN_A_PLACE:

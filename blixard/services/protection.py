@@ -8,6 +8,7 @@ from blixard.reconcile.standby_plan import is_current, lacks_image
 from blixard.scheduler.replica_warnings import cordoned_replicas
 from blixard.scheduler.standbys import remark
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_damage import known_damage
 from blixard.state.silence import why_unknown
 
 SLACK_SECONDS = 30
@@ -60,8 +61,19 @@ def _copy(vm: VmRecord, one: StandbyRecord, state: ClusterState, now_ms: int) ->
         age_seconds=_age(vm, one, now_ms),
         size_bytes=one.size_bytes if one.is_whole else 0,
         late=late,
-        message=why_unknown(state, one.node) or (_why_late(vm, one, state) if late else one.error),
+        message=_message(vm, one, state, late=late),
+        damaged=one.is_damaged,
     )
+
+
+def _message(vm: VmRecord, replica: StandbyRecord, state: ClusterState, *, late: bool) -> str:
+    if replica.is_damaged:
+        return replica.error
+    if why := why_unknown(state, replica.node):
+        return why
+    if known_damage(vm):
+        return "replication is suspended, because a disk of the VM is damaged"
+    return _why_late(vm, replica, state) if late else replica.error
 
 
 def _why_late(vm: VmRecord, one: StandbyRecord, state: ClusterState) -> str:

@@ -20,12 +20,12 @@ from blixard.model.standby import Protect
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
 from blixard.model.vm_fields import BY_NAME, differing
-from blixard.model.volume import Volume, VolumeRecord
+from blixard.model.volume import Volume, VolumeRecord, VolumeState
 from blixard.scheduler.placement import why_elsewhere
 from blixard.scheduler.vms import Declared
 from blixard.services.protection import protection
 from blixard.services.yaml_text import dump
-from blixard.state import split_brains
+from blixard.state import disk_damage, split_brains
 from blixard.state.capacity import load
 from blixard.state.cluster import ClusterState
 from blixard.state.cordons import why_off
@@ -52,6 +52,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         memory_mib=0 if report.memory_mib is msgspec.UNSET else report.memory_mib,
         machine=report.machine or "",
         protection=protection(record, state, time.time_ns() // 1_000_000),
+        disk_damage=disk_damage.described(disk_damage.known_damage(record)),
     )
     if not (why := why_unknown(state, record.node)):
         return seen
@@ -224,14 +225,15 @@ def image_text(record: ImageRecord) -> str:
 
 def volume(record: VolumeRecord, holder: VmRecord | None) -> Volume:
     """A volume as callers see it; `holder` is the VM that has it."""
+    damage = "" if holder is None else disk_damage.of_volume(holder, record.name)
     return Volume(
         name=record.name,
         uuid=record.uuid,
         node=record.node,
         size_mib=record.size_mib,
         seen_mib=record.report.size_mib,
-        state=record.state,
-        message=record.report.message,
+        state=VolumeState.FAILED if damage else record.state,
+        message=damage or record.report.message,
         attached_to="" if holder is None else holder.name,
         revision=record.revision,
         created_at_ms=record.created_at_ms,

@@ -20,6 +20,7 @@ from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
 from blixard.scheduler.vm_recovery import Planned, plan_recovery, told
 from blixard.services import views
 from blixard.services.core import Core, Decision, Request
+from blixard.services.disk_damage import why_unusable
 from blixard.services.fencing import fencing_required, wait_until_silent
 from blixard.services.newer_backups import newer_backup_note, newest_backup
 from blixard.state.cluster import ClusterState
@@ -190,7 +191,9 @@ async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisks
     if (gone := await in_thread(look)) and request.end_guest:
         await core.end_guest(vm.uuid)
         gone = await in_thread(look)  # a step that was under way may have made one
-    return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}" if gone else "")
+    if not gone:
+        return r.CheckVmDisksReply(lost=await why_unusable(core, vm, end_guest=request.end_guest))
+    return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}")
 
 
 def _files(core: Core, vm: VmRecord) -> Iterator[tuple[str, Path]]:

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from blixard.model import command as c
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
+from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.state import (
@@ -19,6 +20,7 @@ from blixard.state import (
     capacity,
     clones,
     cordons,
+    disk_damage,
     enrolments,
     images,
     levels,
@@ -160,6 +162,9 @@ COMMANDS: Mapping[type, Row] = {
     c.AdvancePlan: Row(plans.advance, words.plan_step, words.plan_state, level=c.PLACEMENT_LEVEL),
     ReportStandbys: Row(standbys.report, "", proposer=permits.its_node, level=PROTECT_LEVEL),
     LoseStandby: Row(standbys.lose, "", proposer=standbys.its_holder, level=PROTECT_LEVEL),
+    ReportDiskDamage: Row(
+        disk_damage.report, words.vm, disk_damage.details, permits.its_node, c.INTEGRITY_LEVEL
+    ),
     recovery.RecoverVm: Row(
         vm_recoveries.recover, words.vm, vm_recoveries.details, level=recovery.RECOVERY_LEVEL
     ),

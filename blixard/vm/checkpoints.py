@@ -156,8 +156,9 @@ class Checkpoints(Protocol):
         :param chain: 1 to 40 of ``a-z``, ``0-9`` and ``-``.
         :param since: the `checkpoint` of an earlier reading; '' to begin a chain.
 
-        Raises FAILED_PRECONDITION for a domain that is off with a saved memory, RESOURCE_EXHAUSTED
-        when the disk is full, CONFLICT where it can be tried again.
+        Raises FAILED_PRECONDITION for a domain that is off with a saved memory or with a disk that
+        fails `check_disk`, RESOURCE_EXHAUSTED when the disk is full, CONFLICT where it can be tried
+        again.
         """
         ...
 

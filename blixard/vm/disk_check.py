@@ -30,6 +30,11 @@ _FILE_BYTES_PER_MEMORY_BYTE = 16 << 10
 _DETAIL_CHARACTERS = 120
 
 
+def damaged(path: Path | str, problem: str) -> BlixardError:
+    """The error for a disk that is not read, because it failed its check."""
+    return BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} {problem}")
+
+
 async def find_damage(path: Path, *, base_path: str = "", in_use: bool = False) -> str:
     """What is wrong with the file, as the predicate of a sentence; '' if it is sound or missing.
 

@@ -54,6 +54,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "VMs that kept running on their old host after a failover: {{ $value }}"
+      - alert: BlixardVmDamaged
+        expr: max by (job, part) (blixard_cluster_damaged_vms) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "VMs with a damaged {{ $labels.part }}: {{ $value }}"
+      - alert: BlixardReplicaDamageFound
+        expr: increase(blixard_standby_damage_found_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica on {{ $labels.instance }} failed verification: check its storage"
       - alert: BlixardBackupOverdue
         expr: max by (job, schedule) (blixard_cluster_backups_overdue) > 0
         for: 15m

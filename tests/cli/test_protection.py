@@ -25,6 +25,23 @@ async def test_an_update_changes_what_it_names_alone(run: Run, cluster: MemoryCl
     assert "protect.every_seconds: 172800 is out of range" in refused.err
 
 
+async def test_damage_is_shown(run: Run, cluster: MemoryCluster) -> None:
+    await run(*CREATE, "--copies", "1")
+    damaged = Standby(node="demo2", late=True, damaged=True)
+    vm = cluster.vms["web1"]
+    status = replace(
+        vm.status,
+        protection=Protection(copies=(damaged,), late=True),
+        disk_damage="volume data has a damaged header",
+    )
+    cluster.vms["web1"] = replace(vm, status=status)
+    listed, shown = (await run("vm", "list")).out, (await run("vm", "show", "web1")).out
+    assert "(disk damaged)" in listed
+    assert "damaged on demo2" in listed
+    assert "volume data has a damaged header" in shown
+    assert "demo2: damaged" in shown
+
+
 async def test_copies_are_shown_with_their_age(run: Run, cluster: MemoryCluster) -> None:
     await run(*CREATE, "--copies", "2", "--copy-every", "1m")
     assert "COPY" not in (await run("vm", "list")).out

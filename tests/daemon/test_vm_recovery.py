@@ -100,6 +100,32 @@ async def test_a_host_that_has_lost_the_disk_needs_no_word(
         await client.wait_vm("web1", [WaitCondition.ABSENT])
 
 
+async def test_a_damaged_disk_is_shown_and_is_a_reason_to_recover(root: Path) -> None:
+    endpoint = f"unix://{root}/node2/api.sock"
+    typed = partial(asyncio.to_thread, command, endpoint)
+    async with AsyncClient(endpoint) as client:
+        vm = await made(client, root, "node1", EVERY_SECOND)
+        old, new = (Layout(root / name / "data").vm(vm.uuid).disk for name in ("node1", "node2"))
+        vm, blocks = await copied(client, old, b"before")
+        await client.stop_vm("web1", force=True)
+        await client.wait_vm("web1", [WaitCondition.STOPPED])
+        with old.open("r+b") as file:
+            file.write(bytes(4))
+        await client.start_vm("web1")
+        with pytest.raises(BlixardError, match="the root disk has a damaged header"):
+            await client.wait_vm("web1", [WaitCondition.RUNNING])
+        assert "failed (disk damaged)" in (await typed("vm", "list")).stdout
+        found = (await typed("doctor", "--no-probe")).stdout
+        assert "damaged header  -> blixard vm recover web1" in found
+
+        done = await typed("vm", "recover", "web1")
+        assert done.stdout.startswith("web1 is running on node2"), done.stderr
+        assert content.Content(new).blocks() == blocks
+        assert not (await client.vm("web1")).status.disk_damage
+        await client.delete_vm("web1", force=True)
+        await client.wait_vm("web1", [WaitCondition.ABSENT])
+
+
 @pytest.mark.long
 async def test_a_dead_host_takes_a_word_and_keeps_the_disk_when_it_is_back() -> None:
     with scratch_directory() as root:

@@ -158,3 +158,21 @@ tests:
           - exp_labels: {severity: warning, job: blixard}
             exp_annotations: {summary: "VMs whose copies on other nodes are too old or missing: 2"}
       - {alertname: BlixardCopyTooOld, eval_time: 6m}
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_cluster_damaged_vms{job="blixard", instance="n1", part="disk"}', values: 0 0 1x60}
+      - {series: 'blixard_cluster_damaged_vms{job="blixard", instance="n1", part="replica"}', values: 0x60}
+      - {series: 'blixard_standby_damage_found_total{job="blixard", instance="n2"}', values: 0 0 1x60}
+    alert_rule_test:
+      - alertname: BlixardVmDamaged
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, part: disk}
+            exp_annotations: {summary: "VMs with a damaged disk: 1"}
+      - alertname: BlixardReplicaDamageFound
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard, instance: n2}
+            exp_annotations: {summary: "A replica on n2 failed verification: check its storage"}
+      - {alertname: BlixardVmDamaged, eval_time: 1m}
+      - {alertname: BlixardReplicaDamageFound, eval_time: 1m}

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
+from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, QuotaRecord
@@ -497,6 +498,8 @@ async def standbys(node: InProcessNode) -> None:
     whole = StandbyRecord(node="n9", checkpoint="one", taken_at_ms=1, size_bytes=4096)
     report = ReportStandbys(uuid=vm.uuid, epoch=vm.permit_epoch, standbys=(whole,))
     lose = LoseStandby(uuid=vm.uuid, node="n9", checkpoint="one", error="it is gone")
+    disks = (DiskDamageRecord(volume="", problem="has a damaged header"),)
+    damage = ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks)
     for proposer, body in (
         ("n9", report),
         ("n1", replace(report, epoch=99)),
@@ -506,6 +509,10 @@ async def standbys(node: InProcessNode) -> None:
         ("n1", lose),
         ("n9", replace(lose, checkpoint="older")),
         ("n9", lose),
+        ("n9", damage),
+        ("n1", replace(damage, epoch=99)),
+        ("n1", damage),
+        ("n1", replace(damage, disks=())),
     ):
         await node.propose(body, proposer)
 

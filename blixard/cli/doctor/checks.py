@@ -11,6 +11,7 @@ from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guest_logs import judge as judge_guest_logs
 from blixard.cli.doctor.networks import networks
 from blixard.cli.doctor.split_brains import split_brains
+from blixard.cli.doctor.vm_damage import vm_damage
 
 PYTHON_MIN = (3, 11)
 FREE_BYTES_MIN = 1 << 30
@@ -40,6 +41,7 @@ def judge(facts: Facts) -> tuple[Finding, ...]:
         storage,
         direct_io,
         backup_stores,
+        vm_damage,
         certificate,
         clock,
         clocks,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -146,6 +147,8 @@ async def _daemon(session: Session, settings: Settings) -> Daemon:
         status = await client.status()
         found = Daemon(endpoint=endpoint, version=status.version, healthy=True, members=members)
         found = replace(found, split_brains=status.split_brains)
+        with suppress(BlixardError):  # the host's own findings matter more
+            found = replace(found, vms=await client.list_vms())
         return await _with_stores(client, found) if settings.backup.stores else found
     except BlixardError as error:
         denied = error.code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}

@@ -8,6 +8,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from blixard.model.cluster import Member
+from blixard.model.vm import Vm
 from blixard.model.vm_backup import VmBackupStore
 
 
@@ -92,6 +93,7 @@ class Daemon:
     stores: tuple[VmBackupStore, ...] = ()
     stores_problem: str = ""  # why it does not say how they are
     split_brains: int = 0
+    vms: tuple[Vm, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)

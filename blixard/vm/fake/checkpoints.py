@@ -15,6 +15,7 @@ from blixard.vm import boot_state, extents
 from blixard.vm.backend import ON, Domain, DomainState, Overlay
 from blixard.vm.check import check_path, check_size, check_uuid
 from blixard.vm.checkpoints import DiskWriter, Extent, Reading, StoredDisk
+from blixard.vm.disk_check import damaged
 from blixard.vm.fake import content
 from blixard.vm.fake import volumes as fake_volumes
 from blixard.vm.fake.content import Content, Mark
@@ -110,6 +111,9 @@ class FakeCheckpoints(FakeDomains):
         record = self._record(uuid)
         domain = (record.state in ON and record.booted) or record.domain
         paths = [domain.overlay.path, *(disk.path for disk in domain.disks)]
+        for path in () if record.state in ON else paths:
+            if problem := await asyncio.to_thread(content.find_damage, path):
+                raise damaged(path, problem)
         disks = await asyncio.to_thread(lambda: {path: Content(path) for path in paths})
         known = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints
         marks = known.get(since, {}) if chain_of(since) == chain else {}

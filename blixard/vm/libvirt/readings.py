@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ from blixard.vm.backend import Domain
 from blixard.vm.bitmap_files import Which
 from blixard.vm.checkpoints import Reading
 from blixard.vm.copying import IS_SAVED, not_to_copy
-from blixard.vm.disk_check import find_damage
+from blixard.vm.disk_check import QUICK_CHECK_BYTES, damaged, find_damage
 from blixard.vm.libvirt import backups, bitmaps, nbd, nbd_files, pulling
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.bitmaps import SeenDisk, Survey
@@ -133,9 +133,13 @@ class Readings:
             if found.boot is None and any(disk.path == path for disk in found.disks):
                 await self._jobs.turns.end(uuid, "one of them is changed")
 
-    async def _drop(self, uuid: str, which: Which) -> Survey:
+    async def _drop(
+        self, uuid: str, which: Which, check: Callable[[Survey], Awaitable[None]] | None = None
+    ) -> Survey:
         drop = partial(bitmaps.drop_live, uuid=uuid, owner=self._owner, which=which)
         found = await self._guests.call(f"drop bitmaps of domain {uuid}", drop)
+        if found.boot is None and check is not None:
+            await check(found)
         for disk in found.disks if found.boot is None else ():
             if any(which(*one) for one in disk.bitmaps.items()):
                 await bitmap_files.drop(Path(disk.path), which)
@@ -152,7 +156,7 @@ class Readings:
         turn.undo.callback(self._read.pop, uuid, None)  # last: the files are free only then
         try:
             await self._jobs.prepare(uuid, turn)
-            found = await self._drop(uuid, bitmap_files.broken)
+            found = await self._drop(uuid, bitmap_files.broken, partial(_check_at_rest, since))
             if found.saved:
                 raise not_to_copy(uuid, IS_SAVED)
             namings = await asyncio.to_thread(_namings, found, since, name)
@@ -237,6 +241,24 @@ class Readings:
     def _boot_state(self, uuid: str, found: Survey) -> BootState:
         variables = boot_state.read(Path(found.variables) if found.variables else None)
         return BootState(variables=variables, tpm=boot_state.read(self._tpm_file(uuid)))
+
+
+async def _check_at_rest(since: str, found: Survey) -> None:
+    """Before any bitmap is written: that can extend a truncated file and hide the damage."""
+    for disk in found.disks:
+        path = Path(disk.path)
+        # An intact bitmap shows that QEMU closed the file in order, and only changes are read.
+        if disk.bitmaps.get(since) and await asyncio.to_thread(_is_long, path):
+            continue
+        if problem := await find_damage(path):
+            raise damaged(path, problem)
+
+
+def _is_long(path: Path) -> bool:
+    try:
+        return path.stat().st_size > QUICK_CHECK_BYTES
+    except OSError:
+        return False
 
 
 def _namings(found: Survey, since: str, checkpoint: str) -> dict[str, Naming]:

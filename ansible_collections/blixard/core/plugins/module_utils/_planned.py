@@ -27,6 +27,7 @@ def outline(request: dict, fields: Iterable[str]) -> dict:
             "memory_mib": 0,
             "machine": "",
             "protection": None,
+            "disk_damage": "",
         },
         "node": home,
         "power": "running" if request["state"] in ("started", "restarted") else "stopped",

@@ -1,0 +1,31 @@
+"""Damage that a node has found in a VM's own disks."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+
+
+class DiskDamageRecord(Value, frozen=True):
+    """One damaged disk: the volume of that name, or the root disk if `volume` is ''.
+
+    `problem` is the predicate of a sentence about the disk, such as "has a damaged header".
+    """
+
+    volume: str
+    problem: str
+
+    @property
+    def disk(self) -> str:
+        """The disk's name in a sentence."""
+        return f"volume {self.volume}" if self.volume else "the root disk"
+
+
+class ReportDiskDamage(Value, frozen=True, tag="report_disk_damage"):
+    """A VM's node reports, under the permit of `epoch`, all disks that failed their check.
+
+    An empty list clears an earlier report.
+    """
+
+    uuid: str
+    epoch: int
+    disks: tuple[DiskDamageRecord, ...]

@@ -1,0 +1,20 @@
+"""Damaged disks as a reason for a failover."""
+
+from __future__ import annotations
+
+from blixard.model.record import VmRecord
+from blixard.reconcile.disk_checks import disk_files, find_damage
+from blixard.services.core import Core
+from blixard.state.disk_damage import described, known_damage
+
+
+async def why_unusable(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
+    """The damage to the disks of a VM of this node, in words; '' if they are sound.
+
+    :param end_guest: end a guest that still runs on a damaged disk.
+    """
+    files = disk_files(core.state, vm, core.files.vm(vm.uuid).disk, core.files.volume)
+    disks = known_damage(vm) or await find_damage(core.checkpoints(), vm.uuid, files)
+    if disks and end_guest:
+        await core.end_guest(vm.uuid)
+    return f"on {vm.node}, {described(disks)}" if disks else ""
