@@ -7,11 +7,13 @@ from typing import Annotated
 
 import typer
 
+from blixard.cli.fields import field_help
 from blixard.cli.values import seconds
 from blixard.model.durations import roughly
+from blixard.model.quiesce import Quiesce
 from blixard.model.sizes import format_bytes
 from blixard.model.standby import COPIES_MAX, Protect, Standby
-from blixard.model.vm import Vm
+from blixard.model.vm import Vm, VmSpec
 
 Copies = Annotated[
     int | None,
@@ -31,6 +33,12 @@ CopyEvery = Annotated[
         help="How often the copies get what has changed; a VM without any gets one. "
         "A new VM's default: 1m.",
     ),
+]
+QuiesceReplicas = Annotated[
+    Quiesce | None, typer.Option("--quiesce-replicas", help=field_help("quiesce_replicas"))
+]
+QuiesceBackups = Annotated[
+    Quiesce | None, typer.Option("--quiesce-backups", help=field_help("quiesce_backups"))
 ]
 
 
@@ -63,6 +71,9 @@ def details(vm: Vm) -> Iterator[tuple[str, str]]:
     if wanted.copies:
         count = "1 copy" if wanted.copies == 1 else f"{wanted.copies} copies"
         yield "protect", f"{count}, every {_age(wanted.every_seconds)}"
+    replicas, backups, usual = vm.spec.quiesce_replicas, vm.spec.quiesce_backups, VmSpec()
+    if wanted.copies or (replicas, backups) != (usual.quiesce_replicas, usual.quiesce_backups):
+        yield "quiesce", f"replicas: {replicas}, backups: {backups}"
     if seen is not None:
         yield "copies", "; ".join(map(_copy, seen.copies))
         yield "copies note", seen.message

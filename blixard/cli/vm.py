@@ -75,6 +75,8 @@ async def create(
     node_label: fields.NodeLabels = None,
     copies: protection.Copies = None,
     copy_every: protection.CopyEvery = None,
+    quiesce_replicas: protection.QuiesceReplicas = None,
+    quiesce_backups: protection.QuiesceBackups = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = True,
     wait: Wait = True,
     patience: Patience = None,
@@ -127,6 +129,8 @@ async def create(
         autostart_delay_seconds=autostart_delay,
         placement=fields.placement(apart, together, prefer_apart, prefer_together, node_label),
         protect=protection.protect(copies, copy_every),
+        quiesce_replicas=quiesce_replicas,
+        quiesce_backups=quiesce_backups,
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
@@ -209,6 +213,8 @@ async def update(
     node_label: fields.NodeLabels = None,
     copies: protection.Copies = None,
     copy_every: protection.CopyEvery = None,
+    quiesce_replicas: protection.QuiesceReplicas = None,
+    quiesce_backups: protection.QuiesceBackups = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all rules and wishes for its place.")
     ] = False,
@@ -272,6 +278,8 @@ async def update(
         user_data=user_data,
         placement=PlacementSpec() if anywhere else fields.placement(*place_options),
         protect=protection.protect(copies, copy_every),
+        quiesce_replicas=quiesce_replicas,
+        quiesce_backups=quiesce_backups,
     )
     if not mask and not tenant and platform is None and not home:
         raise typer.BadParameter("say what to change", param_hint="--vcpus, --memory, --label ...")

@@ -29,6 +29,7 @@ _EMPTY_ENDS = (
 )
 """How requests end whose newer fields, which are the last ones, are empty; the newest first."""
 _EMPTY_IN_SPEC = (
+    b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
     b',"protect":{"copies":0,"every_seconds":0}}',
     b',"os":"other","disk_bus":"virtio","nic_model":"virtio","clock":"utc","tpm":false,'
     b'"secure_boot":false,"hyperv":false,"drivers":""}',

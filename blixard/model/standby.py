@@ -66,7 +66,7 @@ class StandbyRecord(Value, frozen=True):
     :param epoch: that of the permit under which the checkpoint was taken.
     :param volumes: the UUIDs of those that are in it, sorted.
     :param at_rest: where the guest was off at the checkpoint, the VM's `rest` then; else ''.
-    :param error: why the last attempt to renew it failed; '' where it did not.
+    :param error: why the last attempt to renew it failed, or what went wrong with its freeze.
     """
 
     node: str

@@ -10,6 +10,7 @@ from blixard.model.base import Value
 from blixard.model.forward import Forward
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
+from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect, Protection
 
 
@@ -185,6 +186,8 @@ class VmSpec(Value, frozen=True):
     hyperv: bool = False
     drivers: str = ""
     protect: Protect = Protect()
+    quiesce_replicas: Quiesce = Quiesce.NEVER
+    quiesce_backups: Quiesce = Quiesce.AUTO
 
     @property
     def most_vcpus(self) -> int:

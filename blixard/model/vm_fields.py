@@ -15,6 +15,7 @@ from msgspec.structs import astuple
 
 from blixard.model.base import Value
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.quiesce import Quiesce
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
@@ -387,6 +388,26 @@ FIELDS: tuple[Field, ...] = (
         default_text="no copies",
         maximum=COPIES_MAX,
         changes_from_level=PROTECT_LEVEL,
+    ),
+    Field(
+        name="quiesce_replicas",
+        type=FieldType.CHOICE,
+        help="Whether the guest agent freezes the file systems each time a replica is renewed: "
+        "auto (if the agent answers) or never (replicas are crash-consistent).",
+        example="auto",
+        change=Change.LIVE,
+        default=Quiesce.NEVER,
+        changes_from_level=13,
+    ),
+    Field(
+        name="quiesce_backups",
+        type=FieldType.CHOICE,
+        help="Whether the guest agent freezes the file systems for a backup: auto (if the agent "
+        "answers) or never (backups are crash-consistent).",
+        example="never",
+        change=Change.LIVE,
+        default=Quiesce.AUTO,
+        changes_from_level=13,
     ),
 )
 

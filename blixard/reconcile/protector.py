@@ -195,10 +195,10 @@ class Protector:
                 seen = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
                 async with ports.ways.connect(one.node, vm.uuid, vm.permit_epoch) as connection:
                     wire = Wire(connection, one.node)
-                    await send(wire, ports.vms.backend, vm, now_ms=ports.now_ms, heard=heard)
+                    note = await send(wire, ports.vms.backend, vm, now_ms=ports.now_ms, heard=heard)
             has_all = one.volumes == plan.volumes_of(ports.vms.state(), vm)
             rests = has_all and seen is not None and is_off(seen)
-            one = replace(one, error="", at_rest=vm.rest if rests else "")
+            one = replace(one, error=note, at_rest=vm.rest if rests else "")
             if not has_all and holder.too_early < _EARLY_MAX:
                 holder.too_early += 1
                 holder.retry_at = self._now() + plan.retry_seconds(holder.too_early)

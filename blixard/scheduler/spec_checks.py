@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model import command as c
-from blixard.model import hardware
+from blixard.model import hardware, quiesce
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import NodeRecord
 from blixard.model.standby import PROTECT_LEVEL
@@ -19,6 +19,7 @@ _SINCE = {
     "placement": c.PLACEMENT_LEVEL,
     **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
     "protect": PROTECT_LEVEL,
+    **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
 }
 """Fields that members from before a feature level cannot read."""
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from blixard.model import command as c
-from blixard.model import hardware
+from blixard.model import hardware, quiesce
 from blixard.model.errors import BlixardError, Code
 from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.standby import PROTECT_LEVEL
@@ -50,6 +50,7 @@ _SPEC = {
     "placement": c.PLACEMENT_LEVEL,
     **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
     "protect": PROTECT_LEVEL,
+    **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
 }
 _EMPTY = VmSpec()
 

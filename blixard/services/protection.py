@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from blixard.model.quiesce import Quiesce
 from blixard.model.record import VmRecord
 from blixard.model.standby import Protection, Standby, StandbyRecord
 from blixard.reconcile.standby_plan import is_current, lacks_image
@@ -83,6 +84,9 @@ def _why_late(vm: VmRecord, one: StandbyRecord, state: ClusterState) -> str:
         return "nothing is sent while the VM moves"
     if lacks_image(state, vm, one.node):
         return f"it is still to fetch image {vm.image}"
-    return one.error or (
-        "the changes are still on their way" if one.is_whole else "the first copy is on its way"
-    )
+    if one.error:
+        return one.error
+    why = "the changes are still on their way" if one.is_whole else "the first copy is on its way"
+    if vm.spec.quiesce_replicas is Quiesce.AUTO and vm.report.agent_connected is True:
+        return f"{why}, or the guest agent is still freezing the file systems"
+    return why

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from blixard.model import hardware
+from blixard.model import hardware, quiesce
 from blixard.model.cluster import Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, PlacementSpec
@@ -148,7 +148,7 @@ def _spec_entry(name: str, value: Any) -> str:
         value = _said(value)
     elif name == "protect":
         return _entry(name, value) if value.copies else ""
-    elif name in hardware.FIELDS and value == BY_NAME[name].default:
+    elif name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default:
         return ""
     return _entry(name, value)
 

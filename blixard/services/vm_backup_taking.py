@@ -29,6 +29,7 @@ from blixard.images.failures import storage_errors
 from blixard.images.verifying import Progress
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.quiesce import Quiesce
 from blixard.model.record import VmRecord
 from blixard.model.stored_spec import stored_spec
 from blixard.model.vm import VmState
@@ -134,7 +135,7 @@ class _Taking:
     def __init__(self, core: Core, uuid: str, visit: Visit, progress: Progress) -> None:
         self._core, self._uuid, self._visit, self._progress = core, uuid, visit, progress
         self._disks: dict[str, DiskCopy] = {}
-        self._since = ""
+        self._since = self._freeze_problem = ""
         self._read_bytes = self._total_bytes = 0
 
     async def run(self, backup_id: str, schedule: str, *, full: bool) -> Taken:
@@ -165,7 +166,8 @@ class _Taking:
             tuple(
                 f"volume {name} is not in the backup: the guest does not have it yet"
                 for name in sorted(left_out)
-            ),
+            )
+            + ((self._freeze_problem,) if self._freeze_problem else ()),
         )
 
     async def _at_rest(self) -> VmRecord:
@@ -226,8 +228,12 @@ class _Taking:
             before = await self._at_rest()
             try:
                 async with self._core.checkpoints().checkpoint(
-                    self._uuid, chain=f"backup-{store_id}", since=self._since
+                    self._uuid,
+                    chain=f"backup-{store_id}",
+                    since=self._since,
+                    quiesce=before.spec.quiesce_backups is Quiesce.AUTO,
                 ) as reading:
+                    self._freeze_problem = reading.freeze_problem
                     moment = await self._read(reading)
                 if moment is not None:
                     return moment

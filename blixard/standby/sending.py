@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
+from blixard.model.quiesce import Quiesce
 from blixard.model.record import VmRecord
 from blixard.standby import boot, pieces
 from blixard.standby.index import ROOT, Kept, Point
@@ -45,8 +46,10 @@ async def send(
     *,
     now_ms: Callable[[], int],
     heard: Callable[[Point | None, int], None],
-) -> None:
+) -> str:
     """Take a checkpoint, and make the holder whole at it.
+
+    Returns what went wrong with the freeze of the guest's file systems; '' if nothing did.
 
     :param heard: told which whole copy the holder has, and its size: before, and after.
     :raises BlixardError: CONFLICT where the reading had to give way. The holder keeps what it has
@@ -56,11 +59,14 @@ async def send(
     of_use = has.whole is not None and has.whole.image == vm.image_sha256
     heard(has.whole if of_use else None, has.size_bytes)
     since = "" if has.newest is None else has.newest.checkpoint
+    chain, quiesce = chain_for(wire.peer), vm.spec.quiesce_replicas is Quiesce.AUTO
     answer = _beside(wire.expect(Stored, patience=None))
     try:
         while True:
             began_ms = now_ms()  # all that a guest has acknowledged by now is in it
-            async with backend.checkpoint(vm.uuid, chain=chain_for(wire.peer), since=since) as read:
+            async with backend.checkpoint(
+                vm.uuid, chain=chain, since=since, quiesce=quiesce
+            ) as read:
                 disks = {ROOT: read.root, **{Path(at).stem: of for at, of in read.volumes.items()}}
                 if since and not _builds_on(has.newest, vm, disks):
                     since = ""
@@ -74,6 +80,9 @@ async def send(
         heard(plan.point, answer.result()[0].size_bytes)
     finally:
         await _end(answer)
+    if quiesce and not read.quiesced:
+        return f"not quiesced: {read.freeze_problem or 'the guest agent does not answer'}"
+    return read.freeze_problem
 
 
 def _builds_on(before: Point | None, vm: VmRecord, disks: Mapping[str, DiskReader]) -> bool:

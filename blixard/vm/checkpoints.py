@@ -82,7 +82,12 @@ class Reading(Protocol):
 
     @property
     def quiesced(self) -> bool:
-        """Whether the guest was off, or its agent had frozen its file systems."""
+        """Whether the guest was off, or its agent froze its file systems and thawed them again."""
+        ...
+
+    @property
+    def freeze_problem(self) -> str:
+        """What went wrong with this freeze, or with the earlier one that suspended it; else ''."""
         ...
 
     @property
@@ -142,7 +147,7 @@ class Checkpoints(Protocol):
     """See blixard.vm.backend.Backend for what all methods have in common."""
 
     def checkpoint(
-        self, uuid: str, *, chain: str, since: str = ""
+        self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
     ) -> AbstractAsyncContextManager[Reading]:
         """Wait for the turn, and take a checkpoint of a domain, whether it is on or off.
 
@@ -155,6 +160,7 @@ class Checkpoints(Protocol):
 
         :param chain: 1 to 40 of ``a-z``, ``0-9`` and ``-``.
         :param since: the `checkpoint` of an earlier reading; '' to begin a chain.
+        :param quiesce: whether to freeze the guest's file systems; see blixard.vm.freeze_backoff.
 
         Raises FAILED_PRECONDITION for a domain that is off with a saved memory or with a disk that
         fails `check_disk`, RESOURCE_EXHAUSTED when the disk is full, CONFLICT where it can be tried

@@ -26,6 +26,7 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
     volumes: Mapping[str, DiskReader]
     boot_state: BootState
     wanted: asyncio.Event
+    freeze_problem: str = ""
 
 
 def check_chain(chain: str) -> str:

@@ -15,8 +15,10 @@ from blixard.backups import contents, directory, visit
 from blixard.backups.store_io.path import StorePath
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
+from blixard.model.quiesce import Quiesce
+from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.vm.fake import content
+from blixard.vm.freeze_backoff import FREEZE_FAILED
 from tests.backups.conftest import FAR, IMAGE
 from tests.support.node import InProcessNode
 from tests.support.tasks import begin
@@ -37,6 +39,19 @@ from tests.support.vm_backups import (
 )
 
 GAVE_WAY = BlixardError(Code.CONFLICT, "the reading had to give way")
+
+
+async def test_a_failed_freeze_is_a_warning_and_quiescing_can_be_turned_off(
+    node: InProcessNode,
+) -> None:
+    failures = {"checkpoint:freeze": GAVE_WAY}
+    node.fail = lambda call, uuid: failures.pop(call, None)
+    items = node.stream("VmService/BackupVm", r.BackupVmRequest(name="web1"))
+    last = [item async for item in items][-1]
+    assert (last.backup.quiesced, last.warnings) == (False, (FREEZE_FAILED,))
+    spec = VmSpec(name="web1", quiesce_backups=Quiesce.NEVER)
+    await node.call("VmService/UpdateVm", r.UpdateVmRequest(spec=spec))
+    assert not (await back_up(node)).quiesced
 
 
 async def test_only_changes_are_read_and_each_backup_is_whole(node: InProcessNode) -> None:

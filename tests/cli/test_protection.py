@@ -25,6 +25,13 @@ async def test_an_update_changes_what_it_names_alone(run: Run, cluster: MemoryCl
     assert "protect.every_seconds: 172800 is out of range" in refused.err
 
 
+async def test_quiescing_is_set_separately(run: Run, cluster: MemoryCluster) -> None:
+    await run(*CREATE, "--quiesce-replicas", "auto")
+    assert "replicas: auto, backups: auto" in (await run("vm", "show", "web1")).out
+    await run("vm", "update", "web1", "--quiesce-backups", "never")
+    assert "replicas: auto, backups: never" in (await run("vm", "show", "web1")).out
+
+
 async def test_damage_is_shown(run: Run, cluster: MemoryCluster) -> None:
     await run(*CREATE, "--copies", "1")
     damaged = Standby(node="demo2", late=True, damaged=True)

@@ -11,6 +11,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import NamedTuple
 
+from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, Vm, VmSpec, WaitCondition
 from blixard.model.vm_backup import VmBackup
@@ -118,6 +119,7 @@ class Trial:
             memory_mib=160,
             disks=(DiskSpec(volume=NAME, size_mib=VOLUME_MIB),),
             protect=_SELDOM,
+            quiesce_replicas=Quiesce.AUTO,
         )
         return self._client.create_vm(spec, power=Power.RUNNING)
 

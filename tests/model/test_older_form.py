@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model import governing_requests as g
-from blixard.model import hardware
+from blixard.model import hardware, quiesce
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.older_form import older_form
@@ -48,7 +48,7 @@ def test_empty_newer_fields_are_left_out(cls: type[Value]) -> None:
 def test_a_spec_that_says_nothing_newer_has_its_older_form() -> None:
     """In the middle of a request, and not in a text that looks like it."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
-    newest = {*hardware.FIELDS, "protect"}
+    newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS}
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))

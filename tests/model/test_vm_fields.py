@@ -11,6 +11,7 @@ import yaml
 from blixard.model import validate
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
+from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, Change, Field, FieldType
@@ -23,6 +24,7 @@ TYPES = {
     Firmware: FieldType.CHOICE,
     Graphics: FieldType.CHOICE,
     Autostart: FieldType.CHOICE,
+    Quiesce: FieldType.CHOICE,
     **dict.fromkeys((GuestOs, DiskBus, NicModel, GuestClock), FieldType.CHOICE),
     bool: FieldType.BOOLEAN,
     tuple[DiskSpec, ...]: FieldType.DISK_LIST,

@@ -10,7 +10,7 @@ from hypothesis import assume, given, reject, settings
 from msgspec.structs import asdict, replace
 
 from blixard.model import command as c
-from blixard.model import hardware, validate
+from blixard.model import hardware, quiesce, validate
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementSpec
@@ -180,7 +180,9 @@ def test_applied_twice_it_changes_once_and_a_dry_run_shows_it(
     if wish.state is DesiredState.ABSENT:
         assert wet.after is None
     elif (record := after.vm("web1")) is not None:
-        usual = {row.name: row.default for row in FIELDS if row.name in hardware.FIELDS}
+        usual = {
+            row.name: row.default for row in FIELDS if row.name in hardware.FIELDS + quiesce.FIELDS
+        }
         told = usual | yaml.safe_load(vm_text(wet.after))  # usual hardware is not shown
         for row in FIELDS:
             if row.name not in {"user_data", "nics", "disks", "placement", "protect"}:

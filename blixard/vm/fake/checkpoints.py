@@ -23,6 +23,7 @@ from blixard.vm.fake.domains import FakeDomains
 from blixard.vm.fake.overlay import is_placeholder, placeholder_bytes, write_placeholder
 from blixard.vm.fake.store import Record
 from blixard.vm.files import make_directory
+from blixard.vm.freeze_backoff import FREEZE_FAILED
 from blixard.vm.layout import VmFiles
 from blixard.vm.readings import Taken, chain_of, check_chain, check_part, new_checkpoint
 from blixard.vm.turns import Turn
@@ -63,16 +64,19 @@ class _Writer:
 
 
 class FakeCheckpoints(FakeDomains):
-    """A part of FakeBackend. Faults are also asked for as ``checkpoint:read`` and, with the path
-    for a uuid, as ``write_disk:write``, ``write_disk:close`` and ``read_disk:read``.
+    """A part of FakeBackend. Faults are also asked for as ``checkpoint:read`` and
+    ``checkpoint:freeze`` and, with the path for a uuid, as ``write_disk:write``,
+    ``write_disk:close`` and ``read_disk:read``.
     """
 
     @asynccontextmanager
-    async def checkpoint(self, uuid: str, *, chain: str, since: str = "") -> AsyncIterator[Reading]:
+    async def checkpoint(
+        self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
+    ) -> AsyncIterator[Reading]:
         check_chain(chain)
         self._enter("checkpoint", check_uuid(uuid))
         async with self.turns.take(uuid) as turn:
-            yield await self._serial.run(uuid, self._take(uuid, chain, since, turn))
+            yield await self._serial.run(uuid, self._take(uuid, chain, since, quiesce, turn))
 
     async def chains(self, uuid: str) -> frozenset[str]:
         self._enter("chains", check_uuid(uuid))
@@ -107,7 +111,7 @@ class FakeCheckpoints(FakeDomains):
         self._enter("check_disk", uuid or path)
         return await asyncio.to_thread(content.find_damage, path, base_path)
 
-    async def _take(self, uuid: str, chain: str, since: str, turn: Turn) -> Reading:
+    async def _take(self, uuid: str, chain: str, since: str, quiesce: bool, turn: Turn) -> Reading:
         record = self._record(uuid)
         domain = (record.state in ON and record.booted) or record.domain
         paths = [domain.overlay.path, *(disk.path for disk in domain.disks)]
@@ -131,11 +135,14 @@ class FakeCheckpoints(FakeDomains):
             return _Reader(disks[path], None if mark is None else Mark(*mark), check)
 
         has_agent = record.state is DomainState.RUNNING and not self.faults.lacks_agent(uuid)
+        freezes = quiesce and has_agent
+        failure = self.faults.failure("checkpoint:freeze", uuid) if freezes else None
         state = await asyncio.to_thread(_boot_state, domain)
         self.turns.begin(uuid, turn)
         return Taken(
             checkpoint=name,
-            quiesced=has_agent or record.state not in ON,
+            quiesced=(freezes and failure is None) or record.state not in ON,
+            freeze_problem="" if failure is None else FREEZE_FAILED,
             root=reader(paths[0]),
             volumes={path: reader(path) for path in paths[1:]},
             boot_state=state,

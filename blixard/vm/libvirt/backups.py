@@ -27,6 +27,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.vm.cloning import no_snapshot
 from blixard.vm.copying import IS_SAVED, not_to_copy
 from blixard.vm.files import PARTIAL_SUFFIX, translate_os_error
+from blixard.vm.freeze_backoff import FREEZE_FAILED, THAW_FAILED, why_slow
 from blixard.vm.libvirt import pulling
 from blixard.vm.libvirt.agent import ANSWER_SECONDS
 from blixard.vm.libvirt.bitmaps import Survey, ask_qemu, went_off
@@ -68,10 +69,14 @@ class Source(NamedTuple):
 
 
 class Began(NamedTuple):
-    """Whether the guest's file systems were frozen for the beginning, and are thawed again."""
+    """Whether the guest's file systems were frozen for the beginning, and are thawed again.
+
+    `problem` says that the freeze was slow, or that it or the thaw failed; else it is ''.
+    """
 
     quiesced: bool
     thawed: bool
+    problem: str = ""
 
 
 def look(connect: Any, /, *, original: Original, owner: str) -> Source:
@@ -126,6 +131,7 @@ def checkpoint(
     name: str,
     since: str,
     incremental: Collection[str],
+    quiesce: bool,
 ) -> Began:
     """Take a checkpoint and serve the disks, as `pulling` says. Otherwise as `begin`."""
     domain = _running(connect, place.uuid, owner, place.boot)
@@ -133,7 +139,9 @@ def checkpoint(
     try:
         _note(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
         pulling.prepare(domain, found, place)
-        began = _while_frozen(domain, lambda: ask_qemu(domain, "transaction", actions=actions))
+        began = _while_frozen(
+            domain, lambda: ask_qemu(domain, "transaction", actions=actions), quiesce=quiesce
+        )
         pulling.serve(domain, found, incremental)
     except libvirt.libvirtError as error:
         if domain.isActive():
@@ -142,14 +150,15 @@ def checkpoint(
     return began
 
 
-def _while_frozen(domain: Any, act: Callable[[], object]) -> Began:
+def _while_frozen(domain: Any, act: Callable[[], object], *, quiesce: bool = True) -> Began:
     """Nothing but `act` lies between the frost and the thaw."""
     frozen = bool(_noted(domain))
-    freeze = not frozen and _is_thawed(domain)
+    freeze = quiesce and not frozen and _is_thawed(domain)
     _note(domain, frozen=frozen or freeze)
-    thawed = True
+    thawed, asked = True, time.monotonic()
     try:
         quiesced = freeze and _freeze(domain)
+        problem = why_slow(time.monotonic() - asked) if quiesced else ""
         act()
     finally:
         if frozen or freeze:
@@ -158,7 +167,12 @@ def _while_frozen(domain: Any, act: Callable[[], object]) -> Began:
             except libvirt.libvirtError as error:
                 thawed = False
                 _log.warning("domain %s is not thawed yet: %s", domain.name(), error)
-    return Began(quiesced, thawed)
+    if freeze and not quiesced:
+        problem = FREEZE_FAILED
+    elif not thawed:
+        problem = THAW_FAILED
+    # Windows lets writes go on after 10 s, and reports that only as a failure of the thaw.
+    return Began(quiesced and thawed, thawed, problem)
 
 
 def backup_xml(files: Mapping[str, str]) -> str:

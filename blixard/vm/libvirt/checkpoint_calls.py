@@ -21,9 +21,9 @@ class CheckpointCalls:
     _readings: Readings
 
     def checkpoint(
-        self, uuid: str, *, chain: str, since: str = ""
+        self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
     ) -> AbstractAsyncContextManager[Reading]:
-        return self._readings.checkpoint(check_uuid(uuid), check_chain(chain), since)
+        return self._readings.checkpoint(check_uuid(uuid), check_chain(chain), since, quiesce)
 
     async def chains(self, uuid: str) -> frozenset[str]:
         return await self._readings.chains(check_uuid(uuid))

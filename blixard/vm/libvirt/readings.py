@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -18,6 +19,7 @@ from blixard.vm.bitmap_files import Which
 from blixard.vm.checkpoints import Reading
 from blixard.vm.copying import IS_SAVED, not_to_copy
 from blixard.vm.disk_check import QUICK_CHECK_BYTES, damaged, find_damage
+from blixard.vm.freeze_backoff import FreezeBackoff
 from blixard.vm.libvirt import backups, bitmaps, nbd, nbd_files, pulling
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.bitmaps import SeenDisk, Survey
@@ -52,13 +54,18 @@ class Readings:
         self._owner = owner
         self._tpm_file = tpm_file
         self._read: dict[str, Survey] = {}
+        self._freezes = FreezeBackoff()
 
     @asynccontextmanager
-    async def checkpoint(self, uuid: str, chain: str, since: str) -> AsyncIterator[Reading]:
+    async def checkpoint(
+        self, uuid: str, chain: str, since: str, quiesce: bool
+    ) -> AsyncIterator[Reading]:
         """As Checkpoints.checkpoint."""
         since = since if chain_of(since) == chain else ""
         async with self._jobs.turns.take(uuid) as turn:
-            taken, readers = await self._serial.run(uuid, self._take(uuid, chain, since, turn))
+            taken, readers = await self._serial.run(
+                uuid, self._take(uuid, chain, since, quiesce, turn)
+            )
             try:
                 for reader in readers:
                     await reader.find_extents()
@@ -146,7 +153,7 @@ class Readings:
         return found
 
     async def _take(
-        self, uuid: str, chain: str, since: str, turn: Turn
+        self, uuid: str, chain: str, since: str, quiesce: bool, turn: Turn
     ) -> tuple[Reading, list[NbdReader]]:
         name = new_checkpoint(chain)
 
@@ -163,9 +170,12 @@ class Readings:
             if found.boot is None:
                 for disk in found.written:
                     await bitmap_files.drop(Path(disk.path), outdated)
-                quiesced, readers = True, await _at_rest(found, name, since, namings, turn)
+                began = backups.Began(quiesced=True, thawed=True)
+                readers = await _at_rest(found, name, since, namings, turn)
             else:
-                quiesced, readers = await self._running(uuid, found, name, since, namings, turn)
+                began, readers = await self._running(
+                    uuid, found, name, since, namings, turn, quiesce=quiesce
+                )
                 await self._drop(uuid, outdated)  # not before: a refusal is to cost no chain
             state = await asyncio.to_thread(self._boot_state, uuid, found)
         except BaseException:
@@ -181,7 +191,8 @@ class Readings:
         turn.undo.callback(watch.cancel)
         taken = Taken(
             checkpoint=name,
-            quiesced=quiesced,
+            quiesced=began.quiesced,
+            freeze_problem=began.problem,
             root=readers[0],
             volumes={
                 disk.path: one for disk, one in zip(found.disks[1:], readers[1:], strict=True)
@@ -199,10 +210,14 @@ class Readings:
         since: str,
         namings: Mapping[str, Naming],
         turn: Turn,
-    ) -> tuple[bool, list[NbdReader]]:
+        *,
+        quiesce: bool,
+    ) -> tuple[backups.Began, list[NbdReader]]:
         assert found.boot is not None
         place = pulling.Place(uuid, found.boot, found.name, self._jobs.directory)
         await make_scratch_files(found, place)
+        chain = chain_of(name)
+        paused = self._freezes.why_paused(uuid, chain, time.monotonic()) if quiesce else ""
         begin = partial(
             backups.checkpoint,
             owner=self._owner,
@@ -211,10 +226,16 @@ class Readings:
             name=name,
             since=since,
             incremental={disk for disk, naming in namings.items() if naming is Naming.CHANGED},
+            quiesce=quiesce and not paused,
         )
         began = await self._guests.call(
             f"take a checkpoint of domain {uuid}", begin, timeout_seconds=backups.TIMEOUT_SECONDS
         )
+        if paused:
+            began = began._replace(problem=began.problem or paused)
+        elif quiesce and (began.quiesced or began.problem):
+            problem = self._freezes.record(uuid, chain, began.problem, time.monotonic())
+            began = began._replace(problem=problem)
         if not began.thawed:
             self._jobs.settle_soon()
 
@@ -236,7 +257,7 @@ class Readings:
                 marks = await link(disk, pulling.OVERLAY, nbd.DEPTH)
             data = await link(disk, disk.name, nbd.ALLOCATION)
             readers.append(NbdReader(data, marks, naming, turn))
-        return began.quiesced, readers
+        return began, readers
 
     def _boot_state(self, uuid: str, found: Survey) -> BootState:
         variables = boot_state.read(Path(found.variables) if found.variables else None)

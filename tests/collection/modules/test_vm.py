@@ -85,3 +85,15 @@ def test_protect_is_set_once_and_says_what_keeps_a_copy_from_coming(task: Task) 
     )
     assert task("vm", name="a", protect={"copies": 0})["vm"]["status"]["protection"] is None
     assert not task("vm", name="a", protect={"copies": 0})["changed"]
+
+
+def test_quiescing_is_set_separately_for_replicas_and_backups(task: Task) -> None:
+    spec = task("vm", name="a", **SMALL)["vm"]["spec"]
+    assert (spec["quiesce_replicas"], spec["quiesce_backups"]) == ("never", "auto")
+    planned = task("vm", check=True, name="a", quiesce_backups="never")
+    assert "quiesce_backups: never" in planned["diff"]["after"]
+    assert task("vm", name="a", quiesce_backups="never")["changed"]
+    spec = task("vm", name="a", quiesce_replicas="auto")["vm"]["spec"]
+    assert (spec["quiesce_replicas"], spec["quiesce_backups"]) == ("auto", "never")
+    assert not task("vm", name="a", quiesce_replicas="auto")["changed"]
+    assert task("vm", name="a", quiesce_replicas="never")["changed"]

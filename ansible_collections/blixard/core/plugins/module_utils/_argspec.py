@@ -135,6 +135,8 @@ VM = {
                 "every": {"type": "str", "default": "1m"},
             },
         },
+        quiesce_replicas={"type": "str", "choices": ["auto", "never"]},
+        quiesce_backups={"type": "str", "choices": ["auto", "never"]},
         force={"type": "bool", "default": False},
         stop_timeout={"type": "int"},
         wait={"type": "bool", "default": True},

@@ -50,6 +50,8 @@ SPEC_FIELDS = {
     "hyperv": "hyperv",
     "drivers": "drivers",
     "protect": "protect",
+    "quiesce_replicas": "quiesce_replicas",
+    "quiesce_backups": "quiesce_backups",
 }
 """Option of the module -> field of VmSpec."""
 

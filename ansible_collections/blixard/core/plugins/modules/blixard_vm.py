@@ -341,6 +341,21 @@ options:
         description: How often they get what has changed, such as V(30s) or V(5m). So much of the guest's work can be lost.
         type: str
         default: 1m
+  quiesce_replicas:
+    description:
+      - Whether the guest agent freezes the file systems each time a replica is renewed. V(auto) freezes them if the
+        agent answers, and pauses after a slow or failed freeze. With V(never), replicas are crash-consistent.
+      - A new VM's default is V(never).
+    type: str
+    choices: [auto, never]
+    version_added: "0.11.0"
+  quiesce_backups:
+    description:
+      - Whether the guest agent freezes the file systems for a backup, as for O(quiesce_replicas).
+      - A new VM's default is V(auto).
+    type: str
+    choices: [auto, never]
+    version_added: "0.11.0"
   force:
     description:
       - Power off without asking the guest, for O(state=stopped), O(state=restarted) and
@@ -606,6 +621,8 @@ vm:
       autostart_order: 0
       autostart_delay_seconds: 0
       protect: {copies: 1, every_seconds: 60}
+      quiesce_replicas: never
+      quiesce_backups: auto
     status:
       state: running
       message: ""

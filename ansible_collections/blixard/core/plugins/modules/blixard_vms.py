@@ -221,6 +221,16 @@ options:
             description: See O(blixard.core.blixard_vm#module:protect.every).
             type: str
             default: 1m
+      quiesce_replicas:
+        description: See O(blixard.core.blixard_vm#module:quiesce_replicas).
+        type: str
+        choices: [auto, never]
+        version_added: "0.11.0"
+      quiesce_backups:
+        description: See O(blixard.core.blixard_vm#module:quiesce_backups).
+        type: str
+        choices: [auto, never]
+        version_added: "0.11.0"
       force:
         description: See O(blixard.core.blixard_vm#module:force).
         type: bool

@@ -1,0 +1,61 @@
+"""Suspends file system freezes of a guest whose last freeze was slow or failed. Pure.
+
+A guest writes nothing while it is being frozen. Without a pause, a freeze hook that takes longer
+than the replication interval would run back to back.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+SLOW_SECONDS = 10.0
+"""Windows' Volume Shadow Copy Service does not hold writes for longer than this either."""
+FIRST_PAUSE_SECONDS = 600
+LONGEST_PAUSE_SECONDS = 6 * 3600
+"""Less than a day, so that each daily backup tries again."""
+
+FREEZE_FAILED = "the guest agent failed to freeze the file systems"
+THAW_FAILED = "the guest agent failed to thaw the file systems"
+
+
+class _Pause(NamedTuple):
+    seconds: int
+    until: float
+    reason: str
+
+
+def why_slow(seconds: float) -> str:
+    """The complaint about a freeze that took so long; '' if that is acceptable."""
+    if seconds <= SLOW_SECONDS:
+        return ""
+    return f"the guest agent took {seconds:.0f} s to freeze the file systems"
+
+
+class FreezeBackoff:
+    """Kept for each chain of each domain: trouble with replicas costs no backup its freeze.
+
+    All times are seconds on one monotonic clock.
+    """
+
+    def __init__(self) -> None:
+        self._pauses: dict[tuple[str, str], _Pause] = {}
+
+    def why_paused(self, uuid: str, chain: str, now: float) -> str:
+        """Why the guest is not to be frozen now; '' if it may be."""
+        pause = self._pauses.get((uuid, chain))
+        return pause.reason if pause is not None and now < pause.until else ""
+
+    def record(self, uuid: str, chain: str, problem: str, now: float) -> str:
+        """Record the outcome of a freeze; returns the problem together with its consequence."""
+        last = self._pauses.pop((uuid, chain), None)
+        if not problem:
+            return ""
+        seconds = min(2 * last.seconds, LONGEST_PAUSE_SECONDS) if last else FIRST_PAUSE_SECONDS
+        reason = f"{problem}, so freezing is suspended for {seconds // 60} min"
+        self._pauses = {
+            key: pause
+            for key, pause in self._pauses.items()
+            if now < pause.until + LONGEST_PAUSE_SECONDS  # the domain may be gone
+        }
+        self._pauses[uuid, chain] = _Pause(seconds, now + seconds, reason)
+        return reason
