@@ -84,7 +84,7 @@ def _copy(one: Standby) -> str:
         return f"{one.node}: damaged"
     if not one.taken_at_ms:
         return f"{one.node}: not whole yet"
-    age = f"{_age(one.age_seconds)} old" if one.age_seconds else "up to date"
+    age = f"{_age(one.age_seconds)} old" if one.age_seconds or one.late else "up to date"
     return f"{one.node}: {age}{' (late)' if one.late else ''}, {format_bytes(one.size_bytes)}"
 
 

@@ -53,7 +53,8 @@ def update_standbys(metrics: Metrics, state: ClusterState, here: str, now_ms: in
     """Every node tells of all VMs: their own node may be the one that is gone."""
     protected = [vm for vm in state.vms.values() if vm.spec.protect.copies]
     metrics.standbys.set_vms(
-        [is_late(vm, now_ms) for vm in protected], [age_seconds(vm, now_ms) for vm in protected]
+        [is_late(vm, state, now_ms) for vm in protected],
+        [age_seconds(vm, state, now_ms) for vm in protected],
     )
     vms = state.vms.values()
     metrics.standbys.damaged.labels("disk").set(sum(bool(known_damage(vm)) for vm in vms))

@@ -63,11 +63,16 @@ class PlacementSpec(Value, frozen=True):
 
 
 class RoomRecord(Value, frozen=True):
-    """The disk that a node has for VMs and images, as it last said."""
+    """The disk that a node has for VMs and images, as it last said.
+
+    `replica_disk` is the size and the free space in MiB of the file system that holds its replicas.
+    It is UNSET if that is the file system of the data directory, and before INTEGRITY_LEVEL.
+    """
 
     node: str
     disk_mib: int
     free_mib: int
+    replica_disk: tuple[int, int] | UnsetType = UNSET
 
 
 class CordonRecord(Value, frozen=True):

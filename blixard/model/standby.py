@@ -31,7 +31,8 @@ class Standby(Value, frozen=True):
     """One copy as callers see it. `taken_at_ms` is 0 until it is whole.
 
     `age_seconds` is how much of the guest's work it may lack: 0 where that has been off since.
-    `late`: it is not whole, or much older than the interval. `message` says what is in the way.
+    `late`: it is not whole, its node does not answer, or it is much older than the interval.
+    `message` says what is in the way.
     `damaged`: it failed verification, and cannot be used until it is rebuilt.
     """
 

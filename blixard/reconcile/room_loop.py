@@ -13,12 +13,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watch
 from blixard.images.store import ImageStore
-from blixard.model.command import PLACEMENT_LEVEL, Body, ReportRoom
+from blixard.model.command import INTEGRITY_LEVEL, PLACEMENT_LEVEL, Body, ReportRoom
 from blixard.model.errors import BlixardError
 from blixard.model.placement import RoomRecord
 from blixard.model.record import Outcome
@@ -26,6 +28,7 @@ from blixard.model.volume import MIB
 from blixard.reconcile.image_room import spare_bytes
 from blixard.state.cluster import ClusterState
 from blixard.state.loads import NOTHING
+from blixard.vm.layout import Layout
 
 _log = structlog.get_logger(__name__)
 
@@ -39,7 +42,7 @@ NOTICEABLE_PER_MILLE = 10
 
 @dataclass(frozen=True, kw_only=True)
 class RoomPorts:
-    """This node, the state, its images, and the directory of its VMs."""
+    """This node, the state, its images, and its data directory."""
 
     node: str
     state: Callable[[], ClusterState]
@@ -54,11 +57,30 @@ def due(state: ClusterState, now: RoomRecord) -> ReportRoom | None:
     said = state.rooms.get(now.node)
     if state.level < PLACEMENT_LEVEL:
         return None
-    if said is not None and said.disk_mib == now.disk_mib:
-        changed = abs(said.free_mib - now.free_mib)
-        if changed * 1000 < now.disk_mib * NOTICEABLE_PER_MILLE:
-            return None
+    if state.level < INTEGRITY_LEVEL:
+        now = replace(now, replica_disk=UNSET)
+    if (
+        said is not None
+        and _is_close((said.disk_mib, said.free_mib), (now.disk_mib, now.free_mib))
+        and _is_close(said.replica_disk or (0, 0), now.replica_disk or (0, 0))
+    ):
+        return None
     return ReportRoom(room=now)
+
+
+def _is_close(said: tuple[int, int], now: tuple[int, int]) -> bool:
+    """Both are the size and the free space of a disk."""
+    changed = abs(said[1] - now[1])
+    return said == now or (said[0] == now[0] and changed * 1000 < now[0] * NOTICEABLE_PER_MILLE)
+
+
+def replica_disk(data: Path) -> tuple[int, int] | UnsetType:
+    """As RoomRecord.replica_disk, for this data directory."""
+    directory = Layout(data).standby
+    if not directory.exists() or directory.stat().st_dev == data.stat().st_dev:
+        return UNSET
+    facts = os.statvfs(directory)
+    return facts.f_blocks * facts.f_frsize // MIB, facts.f_bavail * facts.f_frsize // MIB
 
 
 def measured(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
@@ -135,5 +157,7 @@ class RoomLoop:
         # Apart from the loop: it looks at all VMs of the node for each image.
         spare = await asyncio.to_thread(spare_bytes, state, ports.node, stored)
         room = await in_thread(lambda: measured(ports.node, ports.files, ports.images.root, spare))
+        with suppress(OSError):  # a failed replica disk must not hide the room for VMs
+            room = replace(room, replica_disk=await in_thread(lambda: replica_disk(ports.files)))
         if body := due(ports.state(), room):
             await ports.propose(body)

@@ -10,9 +10,12 @@ import hashlib
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec import UNSET
+
 from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
 from blixard.model.standby import FULL
+from blixard.model.volume import MIB
 from blixard.scheduler.disks import check_at_hand
 from blixard.scheduler.placement import why_not_labelled
 from blixard.scheduler.platform import why_not_started
@@ -137,7 +140,22 @@ def _why_not(state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_
         return why
     if has is not None and not has.error.startswith(FULL):
         return ""  # a disk that is nearly full is no reason while the changes still arrive
-    return capacity.why_no_disk(state, node, vm, brings=has.size_bytes if has else size_bytes)
+    needed = has.size_bytes if has else size_bytes
+    return _why_no_replica_disk(state, node, needed) or capacity.why_no_disk(
+        state, node, vm, brings=needed
+    )
+
+
+def _why_no_replica_disk(state: ClusterState, node: str, needed_bytes: int) -> str:
+    """Why a replica does not fit, if the node keeps replicas on a separate file system."""
+    room = state.rooms.get(node)
+    if room is None or room.replica_disk is UNSET:
+        return ""
+    size_mib, free_mib = room.replica_disk
+    free_mib = max(free_mib - size_mib * state.placement_rules.free_disk_per_mille // 1000, 0)
+    if needed_bytes < free_mib * MIB:
+        return ""
+    return f"the replica disk of node {node} has only {free_mib} MiB available"
 
 
 def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:

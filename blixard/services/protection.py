@@ -10,7 +10,7 @@ from blixard.scheduler.replica_warnings import cordoned_replicas
 from blixard.scheduler.standbys import remark
 from blixard.state.cluster import ClusterState
 from blixard.state.disk_damage import known_damage
-from blixard.state.silence import why_unknown
+from blixard.state.silence import silent_since, why_unknown
 
 SLACK_SECONDS = 30
 """A copy is late that is older than two intervals and this."""
@@ -27,39 +27,45 @@ def protection(vm: VmRecord, state: ClusterState, now_ms: int) -> Protection | N
     return Protection(
         copies=copies,
         taken_at_ms=max((one.taken_at_ms for one in copies), default=0),
-        age_seconds=age_seconds(vm, now_ms),
-        late=is_late(vm, now_ms),
+        age_seconds=age_seconds(vm, state, now_ms),
+        late=is_late(vm, state, now_ms),
         message="; ".join(filter(None, (*notes, remark(state, vm) if wanted else ""))),
     )
 
 
-def age_seconds(vm: VmRecord, now_ms: int) -> int:
+def age_seconds(vm: VmRecord, state: ClusterState, now_ms: int) -> int:
     """That of its newest whole copy; 0 where it has none."""
-    return min((_age(vm, one, now_ms) for one in vm.kept_standbys if one.is_whole), default=0)
+    return min(
+        (_age(vm, one, state, now_ms) for one in vm.kept_standbys if one.is_whole), default=0
+    )
 
 
-def is_late(vm: VmRecord, now_ms: int) -> bool:
+def is_late(vm: VmRecord, state: ClusterState, now_ms: int) -> bool:
     """Whether fewer copies are in time than it is to have."""
-    return sum(not _late(vm, one, now_ms) for one in vm.kept_standbys) < vm.spec.protect.copies
+    return (
+        sum(not _late(vm, one, state, now_ms) for one in vm.kept_standbys) < vm.spec.protect.copies
+    )
 
 
-def _age(vm: VmRecord, one: StandbyRecord, now_ms: int) -> int:
-    if is_current(vm, one) or not one.is_whole:
+def _age(vm: VmRecord, one: StandbyRecord, state: ClusterState, now_ms: int) -> int:
+    # Nobody can vouch for the replica on a node that does not answer, so that replica ages.
+    if not one.is_whole or (is_current(vm, one) and not silent_since(state, one.node)):
         return 0
     return max(now_ms - one.taken_at_ms, 0) // 1000
 
 
-def _late(vm: VmRecord, one: StandbyRecord, now_ms: int) -> bool:
+def _late(vm: VmRecord, one: StandbyRecord, state: ClusterState, now_ms: int) -> bool:
     limit = 2 * vm.spec.protect.every_seconds + SLACK_SECONDS
-    return not one.is_whole or _age(vm, one, now_ms) > limit
+    usable = one.is_whole and not silent_since(state, one.node)
+    return not usable or _age(vm, one, state, now_ms) > limit
 
 
 def _copy(vm: VmRecord, one: StandbyRecord, state: ClusterState, now_ms: int) -> Standby:
-    late = _late(vm, one, now_ms)
+    late = _late(vm, one, state, now_ms)
     return Standby(
         node=one.node,
         taken_at_ms=one.taken_at_ms,
-        age_seconds=_age(vm, one, now_ms),
+        age_seconds=_age(vm, one, state, now_ms),
         size_bytes=one.size_bytes if one.is_whole else 0,
         late=late,
         message=_message(vm, one, state, late=late),

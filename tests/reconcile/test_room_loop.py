@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Minded, Watermark
@@ -18,7 +19,10 @@ from blixard.reconcile import room_loop
 from blixard.reconcile.image_room import spare_bytes
 from blixard.reconcile.room_loop import RoomLoop, RoomPorts, due, measured
 from blixard.state.cluster import ClusterState
+from tests.images.conftest import small_disk
 from tests.support.node import InProcessNode
+
+__all__ = ["small_disk"]
 
 NOW = RoomRecord(node="n1", disk_mib=100_000, free_mib=50_000)
 
@@ -45,6 +49,17 @@ def test_a_noticeable_change_is_told(said: RoomRecord, tells: bool) -> None:
 
 def test_older_members_would_not_know_of_it() -> None:
     assert due(knowing(level=c.PLACEMENT_LEVEL - 1), NOW) is None
+
+
+def test_a_separate_replica_disk_is_measured_and_told(small_disk: Path) -> None:
+    data = small_disk.parent
+    assert room_loop.replica_disk(data) is UNSET
+    (data / "standby").symlink_to(small_disk)
+    assert room_loop.replica_disk(data) == (4, 4)
+    empty, full = (replace(NOW, replica_disk=(4, free)) for free in (4, 0))
+    assert due(knowing(empty, level=c.INTEGRITY_LEVEL), empty) is None
+    assert due(knowing(empty, level=c.INTEGRITY_LEVEL), full) == c.ReportRoom(room=full)
+    assert due(knowing(level=c.INTEGRITY_LEVEL - 1), full) == c.ReportRoom(room=NOW)
 
 
 def test_what_may_go_counts_as_free(tmp_path: Path) -> None:

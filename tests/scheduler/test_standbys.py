@@ -92,6 +92,17 @@ def test_a_holder_goes_when_its_successor_is_whole(why: str) -> None:
     assert chosen(spoilt(held(zoned(a="x", b="y"), b="one"))) == ("b",), "nobody is better"
 
 
+def test_a_full_replica_disk_makes_another_node_take_over() -> None:
+    state = held(zoned(a="", b="", c=""), b="one")
+    full = replace(web1(state).kept_standbys[0], error="its disk is full")
+    state = vm_table.put(state, replace(web1(state), standbys=(full,)))
+    room = RoomRecord(node="b", disk_mib=1000, free_mib=1000, replica_disk=(1000, 1000))
+    assert chosen(replace(state, rooms=state.rooms.insert("b", room))) == ("b",)
+    state = replace(state, rooms=state.rooms.insert("b", replace(room, replica_disk=(1000, 0))))
+    assert chosen(state) == ("c", "b")
+    assert not capacity.why_no_disk(state, "b", web1(state)), "VMs still fit there"
+
+
 def test_nodes_that_could_not_run_it_or_have_no_room_are_named() -> None:
     state = with_room(with_node(zoned(a="", b="", c="", d=""), "b", memory_mib=16), "c", 500)
     assert chosen(state) == ("d",)

@@ -203,6 +203,16 @@ async def test_a_stop_sends_the_last_changes_first_and_then_nothing(guest: Guest
     assert await guest.recovered() == guest.disks()
 
 
+async def test_the_replica_of_a_stopped_vm_is_late_while_its_node_is_silent(guest: Guest) -> None:
+    guest.change(power=Power.STOPPED, stop_timeout_seconds=60)
+    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    for silent, age in ((True, 5), (False, 0)):
+        guest.hosts.done(c.NoteSilence(node=guest.copy.node, silent=silent))
+        seen = protection(guest.vm, guest.hosts.state, guest.copy.taken_at_ms + 5000)
+        assert seen is not None
+        assert (seen.late, seen.age_seconds) == (silent, age)
+
+
 async def test_a_daemon_that_stops_sends_the_last_changes_and_goes_on_with_its_chain(
     guest: Guest,
 ) -> None:
