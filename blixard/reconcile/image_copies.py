@@ -19,8 +19,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
 from blixard.model.transfer import Priority, Transfer
 from blixard.reconcile import image_steps as s
-from blixard.reconcile.images import sources
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 from blixard.state.replicas import names_of
 
 _log = structlog.get_logger(__name__)

@@ -23,8 +23,9 @@ from blixard.model.record import ImageRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.image_copies import CopyPorts, ImageCopies
 from blixard.reconcile.image_room import Drop, Held, Room, drops, fitting
-from blixard.reconcile.images import Want, contents, copies_missing, sources, wants
+from blixard.reconcile.images import Want, contents, copies_missing, wants
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 
 _log = structlog.get_logger(__name__)
 

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from blixard.model.base import Value
 from blixard.model.record import ImageRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.images import DAY_MS, Want, asked_for, contents, predicted, sources
+from blixard.reconcile.images import DAY_MS, Want, asked_for, contents, predicted
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 from blixard.state.replicas import is_used_on, why_kept
 
 FULL_PERCENT = 95

@@ -23,9 +23,9 @@ from blixard.reconcile.images import (
     in_one_region,
     order_of_fetching,
     others_fetching,
-    sources,
 )
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 from blixard.state.replicas import names_of, why_kept
 from blixard.state.witnesses import is_confirmed
 

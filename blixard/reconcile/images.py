@@ -14,6 +14,7 @@ from blixard.model.base import Value
 from blixard.model.record import LAUNCHES_FORGOTTEN_MS, ImageRecord, NodeRecord, VmRecord
 from blixard.model.transfer import Priority
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 from blixard.state.replicas import is_used_on, selects, users_on, wanted_replicas
 
 ZONE, REGION = "zone", "region"
@@ -41,11 +42,6 @@ def contents(state: ClusterState) -> dict[str, list[ImageRecord]]:
         image = state.images[key]
         found.setdefault(image.sha256, []).append(image)
     return found
-
-
-def sources(records: Iterable[ImageRecord]) -> frozenset[str]:
-    """The nodes that have a whole copy of a content."""
-    return frozenset(node for image in records for node in image.sources)
 
 
 def wants(

@@ -11,6 +11,7 @@ from blixard.model.standby import DAMAGED, FULL, StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.disk_damage import known_damage
+from blixard.state.image_sources import sources_of
 from blixard.state.permits import why_busy
 
 RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
@@ -53,10 +54,7 @@ def error_after(replica: StandbyRecord, failure: str) -> str:
 
 def lacks_image(state: ClusterState, vm: VmRecord, holder: str) -> bool:
     """Whether the holder is still to fetch what the root disk is built on."""
-    image = state.images.get(vm.image)
-    if image is None or image.sha256 != vm.image_sha256:
-        image = state.image_by_content(vm.image_sha256)
-    return image is None or holder not in image.sources
+    return holder not in sources_of(state, vm.image_sha256)
 
 
 def volumes_of(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:

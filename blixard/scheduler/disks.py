@@ -16,6 +16,7 @@ from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources_of_image
 
 
 @dataclass(frozen=True)
@@ -195,7 +196,7 @@ def _disc(
 
 def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:
     """Why a node cannot get an image from others, as a part of a sentence; '' where it can."""
-    sources = {one for one in image.sources if one != node and one in state.nodes}
+    sources = {one for one in sources_of_image(state, image) if one != node and one in state.nodes}
     if state.level < c.PLACING_LEVEL or not sources:
         return "no other node can give it"
     if node in state.nodes and not state.nodes[node].shares_images:
@@ -207,7 +208,9 @@ def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:
 
 def check_at_hand(state: ClusterState, image: ImageRecord, node: str, field: str) -> None:
     """Whether a node has an image, or can fetch it. :raises BlixardError: FAILED_PRECONDITION."""
-    if node in image.sources or not (reason := why_not_fetched(state, image, node)):
+    if node in image.sources or node in sources_of_image(state, image):  # the first is cheaper
+        return
+    if not (reason := why_not_fetched(state, image, node)):
         return
     if node in image.damaged_on:
         raise BlixardError(

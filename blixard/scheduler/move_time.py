@@ -12,6 +12,7 @@ from blixard.model.sizes import format_bytes
 from blixard.model.taken import taken
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources_of
 
 
 class Expected(NamedTuple):
@@ -57,7 +58,7 @@ def _lacking(state: ClusterState, one: OperationRecord) -> Iterator[ImageRecord]
     vm = state.vms.get(one.vm)
     for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images) if vm else ():
         image = state.image_by_content(sha256)
-        if image is not None and one.target not in image.sources:
+        if image is not None and one.target not in sources_of(state, sha256):
             yield image
 
 

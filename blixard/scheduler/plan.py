@@ -18,6 +18,7 @@ from blixard.scheduler.vms import Plan, Wish
 from blixard.state.clones import why_left_alone, why_unchanged
 from blixard.state.cluster import ClusterState
 from blixard.state.cordons import why_refused
+from blixard.state.image_sources import holders_of
 
 
 def plan(state: ClusterState, wish: Wish) -> Plan:
@@ -130,7 +131,7 @@ def _created(state: ClusterState, wish: Wish) -> Plan:
         planned = new_vm.create(state, wish, outline, wish.on_node)
         chosen = NodeVerdict(node=wish.on_node, verdict=Verdict.CHOSEN, reason="asked for by name")
         return replace(planned, nodes=(chosen,))
-    if not state.images[outline.image].holders:
+    if not holders_of(state, state.images[outline.image].sha256):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"no node holds image {outline.image}: import the same file again as {outline.image}",

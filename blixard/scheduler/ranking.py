@@ -19,6 +19,7 @@ from blixard.model.taken import taken_of_host
 from blixard.scheduler.replica_warnings import has_replica_on
 from blixard.state import affinity, capacity
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources_of
 from blixard.state.scope import ScopedState
 
 FETCHED = 10
@@ -156,7 +157,7 @@ def _held(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
     for sha256 in {sha256 for _, sha256 in vm.images}:
         if (image := state.image_by_content(sha256)) is not None:
             costs = FETCHED + image.size_bytes * FETCHED_GIB // 2**30
-            yield from zip(image.sources, repeat(-costs))
+            yield from zip(sources_of(state, sha256), repeat(-costs))
 
 
 def _against(
@@ -196,7 +197,7 @@ def _images(state: ClusterState, vm: VmRecord) -> list[tuple[frozenset[str], int
     for sha256 in {sha256 for _, sha256 in vm.images}:
         if (image := state.image_by_content(sha256)) is not None:
             costs = FETCHED + image.size_bytes * FETCHED_GIB // 2**30
-            found.append((frozenset(image.sources), costs))
+            found.append((sources_of(state, sha256), costs))
     return found
 
 
@@ -210,6 +211,6 @@ def described(state: ClusterState, vm: VmRecord, node: str) -> str:
         parts = [f"{free} of memory free", f"{vms} VM{'' if vms == 1 else 's'}"]
     for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images):
         image = state.image_by_content(sha256)
-        if image is not None and node not in image.sources:
+        if image is not None and node not in sources_of(state, sha256):
             parts.append(f"fetches the image {image.key} first ({format_bytes(image.size_bytes)})")
     return ", ".join(parts)

@@ -13,8 +13,8 @@ import structlog
 from blixard.images.store import ImageStore
 from blixard.model import command as c
 from blixard.model.record import Outcome
-from blixard.reconcile.images import sources
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 from blixard.state.replicas import names_of
 
 _log = structlog.get_logger(__name__)

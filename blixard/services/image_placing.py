@@ -14,6 +14,7 @@ from blixard.model.record import ImageRecord
 from blixard.services import views
 from blixard.services.core import Decision, Request
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources_of_image
 from blixard.state.replicas import selects
 
 
@@ -27,7 +28,7 @@ async def prefetch_vm_image(ctx: Request, request: r.PrefetchVmImageRequest) -> 
             left = set(old.prefetch) - set(on) if on else set[str]()
             return replace(old, prefetch=tuple(sorted(left)))
         on = _able(state, image, request.on)
-        return replace(old, prefetch=ordered(image, (*old.prefetch, *on)))
+        return replace(old, prefetch=ordered(state, image, (*old.prefetch, *on)))
 
     return await _place(ctx, request.name, request.version, change)
 
@@ -85,15 +86,15 @@ def declared(
         values["pins"] = tuple(sorted({*_able(state, image, wanted.pins, "placing.pins")}))
     if "prefetch" in values:
         on = _able(state, image, wanted.prefetch, "placing.prefetch")
-        values["prefetch"] = ordered(image, on)
+        values["prefetch"] = ordered(state, image, on)
     if "replicas" in values:
         possible(state, wanted.replicas, "placing.replicas")
     return replace(image.placed, **values)
 
 
-def ordered(image: ImageRecord, on: Iterable[str]) -> tuple[str, ...]:
+def ordered(state: ClusterState, image: ImageRecord, on: Iterable[str]) -> tuple[str, ...]:
     """Orders to prefetch, without those that are carried out."""
-    return tuple(sorted({*on} - {*image.sources}))
+    return tuple(sorted({*on} - sources_of_image(state, image)))
 
 
 def possible(state: ClusterState, replicas: int, field: str = "replicas") -> int:
@@ -152,8 +153,9 @@ def _able(
     state: ClusterState, image: ImageRecord, on: tuple[str, ...], field: str = "on"
 ) -> tuple[str, ...]:
     """As `_known`, for nodes that are to have the image. A label passes by those that cannot."""
+    have = sources_of_image(state, image)
     for one in _known(state, on, field):
-        if one in state.nodes and one not in image.sources and not state.nodes[one].shares_images:
+        if one in state.nodes and one not in have and not state.nodes[one].shares_images:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"node {one} fetches no images: p2p.enable_image_sharing is false there",

@@ -29,6 +29,7 @@ from blixard.state import disk_damage, split_brains
 from blixard.state.capacity import load
 from blixard.state.cluster import ClusterState
 from blixard.state.cordons import why_off
+from blixard.state.image_sources import holders_of, sources_of
 from blixard.state.plans import node_state
 from blixard.state.silence import silent_since, why_unknown
 
@@ -188,6 +189,8 @@ def _entry(name: str, value: Any) -> str:
 
 def image(record: ImageRecord, state: ClusterState) -> Image:
     """An image with the number of VMs built on it."""
+    holders = holders_of(state, record.sha256)
+    damaged_on = holders - sources_of(state, record.sha256)
     return Image(
         name=record.name,
         version=record.version,
@@ -196,10 +199,10 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
         size_bytes=record.size_bytes,
         virtual_size_bytes=record.virtual_size_bytes,
         metadata=record.metadata,
-        holders=record.holders,
+        holders=tuple(sorted({*record.holders, *holders})),
         created_at_ms=record.created_at_ms,
         used_by=len(state.users_of(record.sha256)),
-        damaged_on=record.damaged_on,
+        damaged_on=tuple(sorted({*record.damaged_on, *damaged_on})),
         tenant=record.owner,
         placing=record.placed,
         source=record.source or None,

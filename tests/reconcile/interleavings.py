@@ -13,10 +13,10 @@ from typing import Any
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile import image_steps as s
-from blixard.reconcile.images import sources
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 from blixard.state.replicas import names_of
 from tests.state.test_apply import SHA
 

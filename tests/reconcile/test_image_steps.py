@@ -12,8 +12,8 @@ from blixard.model import command as c
 from blixard.model.image import ImageRules
 from blixard.model.transfer import Priority
 from blixard.reconcile import image_steps as s
-from blixard.reconcile.images import sources
 from blixard.state.cluster import ClusterState
+from blixard.state.image_sources import sources
 from blixard.state.replicas import names_of
 from tests.reconcile.interleavings import Actor, Broken, Build, Program, World, Write, explore
 from tests.state.test_apply import SHA, image, vm
