@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from math import ceil
+from statistics import median_low
 from typing import NamedTuple
 
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
@@ -13,6 +14,11 @@ from blixard.model.taken import taken
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
 from blixard.state.image_sources import sources_of
+
+SAMPLES = 5
+"""The fixed cost of a migration is estimated from this many earlier ones."""
+OVERHEAD_SECONDS_MAX = 30.0
+"""A migration that took longer than this beside its copying has waited for something."""
 
 
 class Expected(NamedTuple):
@@ -32,18 +38,28 @@ def expected(state: ClusterState, one: OperationRecord, total_bytes: int) -> Exp
     """How a move of so many bytes will go, by the last one that went, best between its nodes."""
     limit = one.mib_per_second * MIB
     ends = {one.source, one.target}
-    before = max(
-        (old for old in state.operations.values() if _tells(old)),
+    earlier = sorted(
+        filter(_tells, state.operations.values()),
         key=lambda old: ({old.source, old.target} == ends, old.since_ms),
-        default=None,
+        reverse=True,
     )
-    if before is None:
+    if not earlier:
         return Expected(limit, -(-total_bytes // limit) if limit else 0)
-    seen = before.progress.bytes_per_second
-    took = (before.since_ms - before.created_at_ms) / 1000
-    beside = max(0.0, took - before.progress.bytes_total / seen)  # to start a process, say
+    seen = earlier[0].progress.bytes_per_second
     rate = min(seen, limit or seen)
-    return Expected(rate, ceil(total_bytes / rate + beside))
+    overhead = median_low(map(_overhead_seconds, earlier[:SAMPLES]))
+    return Expected(rate, ceil(total_bytes / rate + overhead))
+
+
+def _overhead_seconds(old: OperationRecord) -> float:
+    """The time that a completed migration took beside its copying, for example to start QEMU.
+
+    Time in the queue and failed attempts say nothing about the next migration. Records from before
+    INTEGRITY_LEVEL include them, so the result is also capped.
+    """
+    took = (old.since_ms - (old.sent_at_ms or old.created_at_ms)) / 1000
+    copying = old.progress.bytes_total / old.progress.bytes_per_second
+    return min(max(0.0, took - copying), OVERHEAD_SECONDS_MAX)
 
 
 def fetched_first(state: ClusterState, one: OperationRecord) -> tuple[str, ...]:

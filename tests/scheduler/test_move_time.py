@@ -8,7 +8,13 @@ from rpds import HashTrieMap
 
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
 from blixard.model.volume import MIB
-from blixard.scheduler.move_time import Expected, expected, fetched_first, memory_bytes
+from blixard.scheduler.move_time import (
+    OVERHEAD_SECONDS_MAX,
+    Expected,
+    expected,
+    fetched_first,
+    memory_bytes,
+)
 from blixard.state.cluster import ClusterState
 from tests.scheduler.test_placement import cluster, having, image
 from tests.support.moves import operation
@@ -72,3 +78,10 @@ def test_an_image_that_the_target_lacks_is_said() -> None:
         held = image(*holders)
         known = replace(one, images=HashTrieMap({held.key: held}))
         assert fetched_first(known, PLANNED) == said
+
+
+def test_the_time_that_a_migration_waited_is_no_cost_of_the_next() -> None:
+    waited = done("1", "a", "b", seconds=800)
+    assert expected(knowing(replace(waited, sent_at_ms=786_000)), PLANNED, GIB).seconds == 15
+    assert expected(knowing(waited, done("2", "a", "b")), PLANNED, GIB).seconds == 15
+    assert expected(knowing(waited), PLANNED, 0).seconds == OVERHEAD_SECONDS_MAX
