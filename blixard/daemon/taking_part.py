@@ -9,7 +9,9 @@ from blixard.config.settings import Settings
 from blixard.daemon.timekeeping import clock_loop
 from blixard.model.errors import BlixardError
 from blixard.model.requests import HealthCheckRequest
+from blixard.reconcile.clock_report_loop import ClockReportLoop
 from blixard.reconcile.clocks import Clocks
+from blixard.reconcile.deadline_loop import DeadlineLoop
 from blixard.reconcile.member_loop import MemberLoop, MemberPorts
 from blixard.reconcile.plan_loop import PlanLoop, PlanPorts
 from blixard.reconcile.plan_steps import Caps
@@ -71,7 +73,11 @@ class Part:
             self.members,
             SilenceLoop(silence, on_failure=on_failure),
             times,
+            ClockReportLoop(
+                ports.node, clocks, state=ports.state, propose=ports.propose, on_failure=on_failure
+            ),
             PlanLoop(plans, on_failure=on_failure),
+            DeadlineLoop(plans, on_failure=on_failure),
         )
 
     def start(self) -> None:

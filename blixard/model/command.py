@@ -475,6 +475,12 @@ class NoteSilence(Value, frozen=True, tag="note_silence"):
     silent: bool
 
 
+class ReportClock(Value, frozen=True, tag="report_clock"):
+    """The proposing node reports whether its clock differs from that of most voters."""
+
+    wrong: bool
+
+
 class PutPlatform(Value, frozen=True, tag="put_platform"):
     """New VMs get this platform from now on. Its number follows that of the newest one."""
 
@@ -522,6 +528,19 @@ class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
     """
 
     id: str
+
+
+class ExpireOperation(Value, frozen=True, tag="expire_operation"):
+    """The leader found that a migration missed a deadline in the state `seen` and in `turn`.
+
+    `cancelled`: it was the deadline for confirming a cancel, so the migration has not failed.
+    """
+
+    id: str
+    seen: OperationState
+    turn: int
+    reason: str
+    cancelled: bool = False
 
 
 class TidyOperation(Value, frozen=True, tag="tidy_operation"):
@@ -631,12 +650,14 @@ Body = (
     | DropReplica
     | SetImageRules
     | NoteSilence
+    | ReportClock
     | PutPlatform
     | GiveAddresses
     | BeginMigration
     | AdvanceOperation
     | CancelOperation
     | ResolveOperation
+    | ExpireOperation
     | TidyOperation
     | SetPlacementRules
     | ReportRoom

@@ -136,6 +136,9 @@ class OperationRecord(Value, frozen=True):
     with the VM. `sending`: the source has begun to send the guest, which may be here or there.
     `turn` counts what it went through: a word that was decided on in another turn comes too late,
     even where the operation is in the same state again. What is UNSET is not so.
+
+    From INTEGRITY_LEVEL on, `sent_at_ms` is when the source last began to send. `overdue` is the
+    deadline that a migration has missed at a point where the leader could not end it.
     """
 
     id: str
@@ -164,6 +167,8 @@ class OperationRecord(Value, frozen=True):
     turn: int | UnsetType = UNSET
     plan: PlanRecord | UnsetType = UNSET
     part_of: str | UnsetType = UNSET
+    sent_at_ms: int | UnsetType = UNSET
+    overdue: str | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -174,6 +179,11 @@ class OperationRecord(Value, frozen=True):
     def ended(self) -> bool:
         """Whether it is over, whatever is still to be tidied up."""
         return self.state in ENDED
+
+    @property
+    def may_have_left(self) -> bool:
+        """Whether the target of an active migration may hold the only copy of the guest."""
+        return self.sending is True or self.arrived is True or self.state not in BEFORE_SWITCH
 
     @property
     def turns(self) -> int:

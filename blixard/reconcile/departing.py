@@ -23,10 +23,12 @@ from blixard.model.vm import Power
 from blixard.reconcile.arriving import advance, clear_way
 from blixard.reconcile.last_writes import ended_after_sending
 from blixard.reconcile.migration_ports import MigrationPorts, Offer, decode
-from blixard.reconcile.migrations import why_stay
+from blixard.reconcile.migrations import end_state, is_forced_off, why_stay
 from blixard.reconcile.shutting_down import shut_down
 from blixard.vm.backend import DomainState
-from blixard.vm.migrating import Pace, Sent, Stage
+from blixard.vm.migrating import UNRESPONSIVE, Pace, Sent, Stage
+from blixard.vm.serial import uninterrupted
+from blixard.vm.tunnels import Tunnel
 
 _log = structlog.get_logger(__name__)
 
@@ -40,6 +42,11 @@ DOWNTIME_MS = 50
 """What the guest may stand still for the last of its memory, at first. QEMU takes all of that: it
 stops the guest as soon as the rest can be sent in this time, also in the first round.
 """
+ABORT_SECONDS = 5.0
+"""How long the hypervisor has for each stage of an abort before the next, harder one."""
+ABORT_AGAIN_SECONDS = 0.2
+STALLED_SECONDS = 15.0
+"""After this long without data sent, the operation's message says so."""
 _DOING = {
     Stage.STARTING: "starts its process there",
     Stage.DISKS: "copies disks",
@@ -77,7 +84,7 @@ class Departure:
         """Send the VM, or find out what became of that; the operation is further then."""
         vm, one = self._vm, self._one
         clear_way(one)
-        if not await self._ports.guests.recall(vm.uuid):
+        if not await self._is_here():
             if one.sending is True:
                 await self._gone()
             else:
@@ -88,10 +95,10 @@ class Departure:
             _log.warning("the guest ended here, and is whole there", vm=vm.name, node=one.target)
             await self._gone()
             return
-        if reason := why_stay(one, vm):
+        if why_stay(one, vm):
             if one.way is MigrationWay.RESTART and one.sending is True:
                 await self._is_shut_down()  # who ended before may have pressed its power button
-            await self._stays(OperationState.CANCELLED, reason)
+            await self._aborted()
             return
         # An old word, such as that the target is to make ready anew, would lose the guest now.
         if not await advance(self._ports, one, one.state, sends=True):
@@ -100,20 +107,35 @@ class Departure:
         try:
             if one.way is MigrationWay.RESTART:
                 await self._shut_down()
-                if reason := self._why_stay():
-                    await self._stays(OperationState.CANCELLED, reason)
+                if self._why_stay():
+                    await self._aborted()
                     return
             sent = await self._send(await self._offer())
         except BlixardError as error:
-            if not await self._ports.guests.recall(vm.uuid):
+            if not await self._is_here():
                 await self._gone()
                 return
             await self._failed(error)
             return
-        if not sent and not await self._ports.guests.recall(vm.uuid):
+        if not sent and not await self._is_here():
             await self._gone()
         elif not sent:
-            await self._stays(OperationState.CANCELLED, self._why_stay() or "it was ended")
+            await self._aborted()
+
+    async def _is_here(self) -> bool:
+        """Whether the hypervisor still has the guest. No tunnel may be open.
+
+        The hypervisor cannot tell while a QEMU hangs at the switchover. A forced stop kills that
+        process here, because the VM's worker does not act before the migration has ended.
+        """
+        uuid = self._vm.uuid
+        try:
+            return await self._ports.guests.recall(uuid)
+        except BlixardError as error:
+            if error.field != UNRESPONSIVE or not is_forced_off(self._newest_vm()):
+                raise
+        await self._ports.vms.backend.destroy(uuid)
+        return await self._ports.guests.recall(uuid)
 
     async def _offer(self) -> Offer:
         request = r.AdmitMigrationRequest(id=self._one.id)
@@ -139,27 +161,31 @@ class Departure:
             self._vm.uuid,
             patience=self._ports.stop_timeout_seconds,
             wanted=lambda: not self._why_stay(),
+            forced=lambda: is_forced_off(self._newest_vm()),
             changed=self._changed,
         )
 
     def _why_stay(self) -> str:
-        vm = self._ports.vms.state().vms.get(self._vm.uuid, self._vm)
-        return why_stay(self._newest(), vm)
+        return why_stay(self._newest(), self._newest_vm())
 
     async def _send(self, offer: Offer) -> bool:
         """Send it over the way that the target has offered, and say so at once where it is gone."""
         may = await self._is_led()
         tunnel = await self._ports.tunnels.open(offer.tunnel, offer.sockets)
-        beside = [self._tell(), self._mind_orders(), self._mind_leader(may)]
+        limit = asyncio.timeout(None)
+        beside = [self._tell(), self._abort_on_request(tunnel, limit), self._mind_leader(may)]
         tasks = [self._beside(work) for work in beside]
         try:
-            sent = await self._ports.guests.send(
-                self._vm.uuid,
-                offer.berth,
-                offer.sockets,
-                pace=self._pace(may_switch=may),
-                told=self._hear,
-            )
+            sent = False
+            with suppress(TimeoutError):
+                async with limit:
+                    sent = await self._ports.guests.send(
+                        self._vm.uuid,
+                        offer.berth,
+                        offer.sockets,
+                        pace=self._pace(may_switch=may),
+                        told=self._hear,
+                    )
             if sent:  # the guest stands still: all else can wait
                 for task in tasks:
                     task.cancel()
@@ -188,26 +214,49 @@ class Departure:
 
     async def _tell(self) -> None:
         """Have the state say how far it is, now and then."""
-        said = Progress()
+        said, said_stalled = Progress(), False
+        done, done_at = 0, time.monotonic()
         while True:
             await asyncio.sleep(TOLD_SECONDS)
             now = self._progress()
             switching = self._sent.stage is Stage.SWITCHING
             state = OperationState.SWITCHING if switching else self._one.state
-            if now == said and state is self._one.state:
+            if now.bytes_done != done:
+                done, done_at = now.bytes_done, time.monotonic()
+            stalled = not switching and time.monotonic() - done_at >= STALLED_SECONDS
+            if (now, stalled) == (said, said_stalled) and state is self._one.state:
                 continue
             message = _DOING[self._sent.stage]
+            if stalled:
+                message += f"; no data went to {self._one.target} for over {STALLED_SECONDS:g} s"
             if await advance(self._ports, self._one, state, message, progress=now):
-                said = now
+                said, said_stalled = now, stalled
                 self._one = self._newest()
 
-    async def _mind_orders(self) -> None:
-        """Have the VM stay where somebody wants that meanwhile."""
+    async def _abort_on_request(self, tunnel: Tunnel, limit: asyncio.Timeout) -> None:
+        """Abort the transfer once the VM is to stay. This task is cancelled when `send` returns.
+
+        An abort waits for both QEMU processes. Closing the tunnel frees the source from a target
+        that hangs. If the source's own QEMU hangs, `limit` ends the wait for the hypervisor.
+        """
+        await self._until_it_is_to_stay()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ABORT_SECONDS):
+                while True:  # the hypervisor ignores an abort that comes before the transfer
+                    with suppress(BlixardError):
+                        await self._ports.guests.stop_sending(self._vm.uuid)
+                    await asyncio.sleep(ABORT_AGAIN_SECONDS)
+        _log.warning("an abort has no effect, closing the tunnel", operation=self._one.id)
+        # An offline transfer needs no QEMU, and must not be interrupted while it undefines the VM.
+        if self._one.way is MigrationWay.LIVE:
+            limit.reschedule(asyncio.get_running_loop().time() + ABORT_SECONDS)
+        await uninterrupted(tunnel.close())
+
+    async def _until_it_is_to_stay(self) -> None:
         async for _ in self._ports.vms.watch():
             state = self._ports.vms.state()
             vm, one = state.vms.get(self._vm.uuid), state.operations.get(self._one.id)
             if vm is None or one is None or one.ended or why_stay(one, vm):
-                await self._ports.guests.stop_sending(self._vm.uuid)
                 return
 
     async def _mind_leader(self, might: bool) -> None:
@@ -263,6 +312,12 @@ class Departure:
     async def _failed(self, error: BlixardError) -> None:
         """Try again what may pass by itself."""
         _log.warning("a VM did not get away", vm=self._vm.name, error=str(error))
+        if self._why_stay():  # the abort itself may have caused the error
+            await self._aborted()
+            return
+        if self._one.way is MigrationWay.LIVE and await self._has_shut_down():
+            await self._stays(OperationState.FAILED, "its guest shut down during the migration")
+            return
         one = self._newest()
         tried = one.attempts if isinstance(one.attempts, int) else 0
         passes = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and tried + 1 < ATTEMPTS
@@ -274,9 +329,14 @@ class Departure:
             return
         await self._stays(OperationState.FAILED, error.message)
 
+    async def _aborted(self) -> None:
+        """End a migration that was cancelled or has missed a deadline."""
+        state = end_state(self._newest(), self._newest_vm())
+        await self._stays(state, self._why_stay() or "it was ended")
+
     async def _stays(self, state: OperationState, reason: str) -> None:
         """It is over, and the VM is here as before: also where its process ended on the way."""
-        vm = self._ports.vms.state().vms.get(self._vm.uuid, self._vm)
+        vm = self._newest_vm()
         if not vm.deleting and vm.power is Power.RUNNING:
             if await self._has_crashed():
                 await self._ports.vms.backend.start(vm.uuid)
@@ -288,6 +348,13 @@ class Departure:
     async def _has_crashed(self) -> bool:
         seen = await self._ports.vms.backend.observe(self._vm.uuid)
         return seen is not None and seen.state is DomainState.FAILED
+
+    async def _has_shut_down(self) -> bool:
+        seen = await self._ports.vms.backend.observe(self._vm.uuid)
+        return seen is not None and seen.state in {DomainState.STOPPING, DomainState.STOPPED}
+
+    def _newest_vm(self) -> VmRecord:
+        return self._ports.vms.state().vms.get(self._vm.uuid, self._vm)
 
     def _newest(self) -> OperationRecord:
         """As this node knows it: what it has just said itself may not have come back yet."""

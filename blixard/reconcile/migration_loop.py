@@ -23,7 +23,7 @@ from blixard.model.record import VmRecord
 from blixard.reconcile.arriving import Arrival, advance, clear_way
 from blixard.reconcile.departing import Departure
 from blixard.reconcile.migration_ports import MigrationPorts
-from blixard.reconcile.migrations import Step, next_step, why_stay
+from blixard.reconcile.migrations import Step, end_state, next_step, why_stay
 
 _log = structlog.get_logger(__name__)
 
@@ -31,6 +31,8 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
 TOLD_FAILURES = 3
 """After so many failures in a row an operation says why it does not go on."""
+PREPARE_FAILURES = 8
+"""After so many failures in a row the target fails a migration that it cannot prepare for."""
 PLACE_SECONDS = 1.0
 """So long a guest waits for a place before its operation is looked at again."""
 _PASSING = {Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED}
@@ -188,11 +190,12 @@ class _Participant:
         that told in turn would wake each other.
         """
         one, _ = self._now()
-        if one is None or one.target != self._ports.vms.node or self._failures < TOLD_FAILURES:
+        if one is None or one.ended or self._failures < TOLD_FAILURES:
             return
-        why = f"{one.target} tries again: {error.message}"
-        alone = one.state in {OperationState.PREPARING, OperationState.COMPLETING}
-        if alone and one.message != why:
+        at_target = one.state in {OperationState.PREPARING, OperationState.COMPLETING}
+        node = one.target if at_target else one.source
+        why = f"{node} tries again: {error.message}"
+        if node == self._ports.vms.node and one.message != why:
             with suppress(BlixardError):
                 await advance(self._ports, one, one.state, why)
 
@@ -202,6 +205,8 @@ class _Participant:
             one, vm = self._now()
             if one is None:
                 return True
+            if one.overdue is not UNSET:
+                self._leave_place()  # it may wait for long, and must not block other migrations
             if next_step(one, vm, self._ports.vms.node) is Step.NOTHING:
                 return one.ended
             # Its worker, or another of its operations, may still be at something old.
@@ -237,7 +242,7 @@ class _Participant:
         elif step is Step.GO_ON:
             await self.arrival.go_on(one, vm)
         elif step is Step.GIVE_UP:
-            await advance(self._ports, one, OperationState.CANCELLED, why_stay(one, vm))
+            await advance(self._ports, one, end_state(one, vm), why_stay(one, vm))
         elif step is Step.SEND:
             await Departure(
                 self._ports, one, vm, changed=self._bell, on_failure=self._on_failure
@@ -262,7 +267,7 @@ class _Participant:
         try:
             await self.arrival.receive(one, vm)
         except BlixardError as error:
-            if error.code in _PASSING:
+            if error.code in _PASSING and self._failures + 1 < PREPARE_FAILURES:
                 raise
             await advance(self._ports, one, OperationState.FAILED, error.message)
 
@@ -270,8 +275,8 @@ class _Participant:
         """Whether it is not its turn yet among all moves of the cluster, the oldest first."""
         most = self._ports.cluster_at_once
         known = self._ports.vms.state().operations_sorted()
-        under_way = [o for o in known if not o.ended and o.plan is UNSET]
-        return bool(most) and one.id not in {first.id for first in under_way[:most]}
+        under_way = [o for o in known if not o.ended and o.plan is UNSET and not o.overdue]
+        return bool(most) and one.id in {queued.id for queued in under_way[most:]}
 
     async def _until_less_crowded(self, one: OperationRecord) -> None:
         with suppress(TimeoutError):  # not for ever: this one may be cancelled

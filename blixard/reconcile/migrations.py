@@ -44,17 +44,33 @@ def next_step(one: OperationRecord, vm: VmRecord | None, node: str) -> Step:
 
 def _arriving(one: OperationRecord) -> Step:
     if one.state is _S.PREPARING:
-        return Step.NOTHING if one.cancel is True else Step.RECEIVE
+        return Step.NOTHING if one.cancel is True or one.overdue else Step.RECEIVE
     return Step.GO_ON if one.state is _S.COMPLETING else Step.WATCH
 
 
 def why_stay(one: OperationRecord, vm: VmRecord) -> str:
     """Why a VM is to stay where it is after all, in words; '' where it is to go."""
+    return why_cancelled(one, vm) or one.overdue or ""
+
+
+def end_state(migration: OperationRecord, vm: VmRecord) -> OperationState:
+    """How a migration ends whose VM is to stay: a missed deadline is a failure."""
+    failed = migration.overdue is not UNSET and not why_cancelled(migration, vm)
+    return _S.FAILED if failed else _S.CANCELLED
+
+
+def is_forced_off(vm: VmRecord) -> bool:
+    """Whether a forced stop or a forced deletion of the VM is pending."""
+    return vm.stop_force and (vm.deleting or (vm.power is Power.STOPPED and not vm.settled))
+
+
+def why_cancelled(one: OperationRecord, vm: VmRecord) -> str:
+    """The request of a user that cancels a migration, in words; '' if there is none."""
     if one.cancel is not UNSET:
         return "cancelled by order"
     if vm.deleting:
         return f"VM {vm.name} is to be deleted"
-    if one.way is MigrationWay.LIVE and not vm.settled:
+    if is_forced_off(vm) or (one.way is MigrationWay.LIVE and not vm.settled):
         order = vm.power.value if vm.action is UNSET else vm.action.value
         return f"VM {vm.name} got another order meanwhile: {order}"
     return ""
@@ -62,7 +78,7 @@ def why_stay(one: OperationRecord, vm: VmRecord) -> str:
 
 def runs_there(one: OperationRecord, vm: VmRecord) -> bool:
     """Whether the target switches the VM on, or lets it go on; later orders are its worker's."""
-    if vm.deleting or one.way is MigrationWay.OFFLINE:
+    if vm.deleting or is_forced_off(vm) or one.way is MigrationWay.OFFLINE:
         return False
     if one.way is MigrationWay.LIVE:
         return vm.power is not Power.PAUSED

@@ -1,7 +1,7 @@
 """The leader drives operations with several VMs: drains, returns and balancing.
 
 It runs on every node and works where that leads. All that it knows is in the state, so a new leader
-goes on where the old one was; only how long nothing could begin is counted anew.
+goes on where the old one was; only the time without progress starts again from zero.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from blixard.model.command import AdvancePlan, BeginMigration, Body
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, StepState
 from blixard.model.record import Outcome
+from blixard.reconcile.deadlines import Stopwatch, active_migrations, progress_of
 from blixard.reconcile.plan_steps import ANY, Caps, Now
 from blixard.reconcile.plan_turn import next_turn
 from blixard.state.cluster import ClusterState
@@ -70,6 +71,7 @@ class PlanLoop:
         self._on_failure = on_failure
         self._refused: dict[str, _Refusal] = {}
         self._stuck_since: float | None = None
+        self._progress = Stopwatch()
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -85,7 +87,7 @@ class PlanLoop:
     async def _run(self) -> None:
         membership = self._ports.membership
         async for standing in membership.standings():
-            self._stuck_since = None
+            self._stuck_since, self._progress = None, Stopwatch()
             while standing.leads and membership.standing().leads:
                 try:
                     if not await self._go_on():
@@ -126,6 +128,7 @@ class PlanLoop:
             caps=ports.caps,
             refused={vm: old.reason for vm, old in self._refused.items()},
             stop_timeout_seconds=ports.stop_timeout_seconds,
+            stalled_seconds=self._progress.unchanged_for("", _progress(ports.state(), one), time),
         )
         body, stuck, refused = next_turn(ports.state(), one, now)
         if refused:
@@ -160,10 +163,15 @@ class PlanLoop:
             self._stuck_since = since
 
 
+def _progress(state: ClusterState, operation: OperationRecord) -> tuple[object, ...]:
+    """A value that changes with each step, and with each migration that a step may queue behind."""
+    return operation.id, operation.plan, *map(progress_of, active_migrations(state))
+
+
 def _basis(state: ClusterState, one: OperationRecord | None) -> tuple[object, ...]:
     """What a decision depends on beside the time: most entries of the log change nothing of it."""
     if one is None or one.plan is UNSET:
         return (state.operations,)
     vms = (state.vms.get(step.vm) for step in one.plan.steps if step.state in _OPEN)
     nodes = state.nodes, state.cordons, state.rooms, state.loads, state.placement_rules
-    return (state.operations, *nodes, *vms)
+    return (state.operations, state.wrong_clocks, *nodes, *vms)

@@ -27,6 +27,7 @@ from blixard.model.operation import (
     Unmovable,
 )
 from blixard.model.record import VmRecord
+from blixard.reconcile.deadlines import active_migrations, why_waiting
 from blixard.scheduler.moves import Move, plan_move
 from blixard.state.cluster import ClusterState
 from blixard.state.cordons import is_on, why_cordoned
@@ -56,7 +57,8 @@ class Now:
 
     `age_ms` is how old that is by now, `stuck_seconds` for how long nothing could begin. `refused`:
     why a VM's step could not begin a moment ago, by its UUID; it is not tried again for a while.
-    `stop_timeout_seconds`: so long a guest has to shut down.
+    `stop_timeout_seconds`: so long a guest has to shut down. `stalled_seconds`: for how long no
+    step has changed and no migration has made progress.
     """
 
     age_ms: int
@@ -64,6 +66,7 @@ class Now:
     caps: Caps = ANY
     refused: Mapping[str, str] = field(default_factory=dict)
     stop_timeout_seconds: int = 0
+    stalled_seconds: float = 0.0
 
 
 class Traffic(NamedTuple):
@@ -75,8 +78,8 @@ class Traffic(NamedTuple):
 
 
 def traffic(state: ClusterState) -> Traffic:
-    """That of all moves which are not over, whoever began them."""
-    moves = [one for one in state.operations.values() if not one.ended and one.plan is UNSET]
+    """That of all moves which are not over, whoever began them. Overdue ones send nothing."""
+    moves = [move for move in active_migrations(state) if move.overdue is UNSET]
     return Traffic(
         len(moves), Counter(one.source for one in moves), Counter(one.target for one in moves)
     )
@@ -155,7 +158,12 @@ def _ordered(
 
 
 def why_lost(state: ClusterState, step: StepRecord) -> str:
-    """Why nobody can tell when a step under way ends: the node that has the VM does not answer."""
+    """Why nobody can tell when a step under way ends: its migration waits for a node, or the node
+    that has the VM does not answer.
+    """
+    move = state.operations.get(step.operation or "")
+    if move is not None and (waiting := why_waiting(state, move)):
+        return waiting
     vm = state.vms.get(step.vm)
     return "" if vm is None else why_unknown(state, vm.node)
 
@@ -219,12 +227,12 @@ def begun(
     vm = state.vms[step.vm]
     if vm.uuid in now.refused:
         return Blocked(now.refused[vm.uuid])
+    if reason := why_unknown(state, vm.node):  # first: nothing else passes on a silent node
+        return Blocked(reason)
     if reason := why_busy(state, vm):
         return Blocked(reason, passes=True)
     if step.moves:
         return _move(state, one, step, vm, now.caps, others)
-    if reason := why_unknown(state, vm.node):
-        return Blocked(reason)
     if step.way is PlannedWay.START and (reason := why_cordoned(state, vm.node)):
         return Blocked(reason)
     if not vm.settled:  # whom somebody is switching off just now is not to start again

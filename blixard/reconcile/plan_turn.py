@@ -10,8 +10,10 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.model import command as c
+from blixard.model.durations import roughly
 from blixard.model.operation import (
     OperationKind,
     OperationRecord,
@@ -20,6 +22,7 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
+from blixard.model.record import VmRecord
 from blixard.reconcile.plan_steps import (
     Blocked,
     Now,
@@ -33,11 +36,15 @@ from blixard.reconcile.plan_steps import (
 )
 from blixard.state.cluster import ClusterState
 from blixard.state.plans import still_there
+from blixard.state.silence import why_unknown
 
 _S = OperationState
 
 PATIENCE_SECONDS = 60.0
 """So long a step waits for what may never pass, while nothing else of its operation goes on."""
+STALLED_SECONDS = 900.0
+"""How long an operation waits for anything else without progress, in addition to the time that a
+guest has to shut down. Longer than the deadlines of migrations, so that those expire first."""
 ENDING_SECONDS = 30.0
 """So long an operation that is to end waits for its moves: a hypervisor that hangs ends none."""
 TRIED_MAX = 4
@@ -76,9 +83,28 @@ def next_turn(state: ClusterState, one: OperationRecord, now: Now) -> Turn:
     if done:
         return Turn(_told(one, _result(state, one), state=_S.COMPLETED))
     if seen_to:
-        which = _listed(f"{vm.name} ({vm.state})" for vm in left)
-        return Turn(_told(one, f"waits until no guest is on {one.source}: {which}"))
+        return _until_empty(state, one, left, now)
     return _beginning(state, one, now)
+
+
+def _until_empty(
+    state: ClusterState, drain: OperationRecord, left: Iterable[VmRecord], now: Now
+) -> Turn:
+    """A drain whose steps are done waits for guests that are still stopping or arriving."""
+    which = _listed(f"{vm.name} ({vm.state})" for vm in left)
+    silent = why_unknown(state, drain.source)
+    why = silent if silent and now.stuck_seconds >= PATIENCE_SECONDS else _why_stalled(now)
+    if why:
+        end = _End(_S.FAILED, f"guests are still on {drain.source}: {which}; {why}")
+        return _winding_up(state, drain, end, now)
+    message = f"waits until no guest is on {drain.source}: {which}"
+    return Turn(_told(drain, f"{message}; {silent}" if silent else message), stuck=bool(silent))
+
+
+def _why_stalled(now: Now) -> str:
+    """That the operation has missed its deadline on progress, in words; '' if it has not."""
+    limit = STALLED_SECONDS + now.stop_timeout_seconds
+    return f"no progress for {roughly(limit)}" if now.stalled_seconds >= limit else ""
 
 
 def _beginning(state: ClusterState, one: OperationRecord, now: Now) -> Turn:
@@ -106,6 +132,8 @@ def _beginning(state: ClusterState, one: OperationRecord, now: Now) -> Turn:
                     break
     if tried:
         return Turn(refused=tried)
+    if stalled := _why_stalled(now):
+        return Turn(_told(one, one.message, _expired(state, one, blocked, stalled)))
     if running:
         lost = {
             place: abandoned(state, one, step, why)
@@ -124,6 +152,25 @@ def _beginning(state: ClusterState, one: OperationRecord, now: Now) -> Turn:
         return Turn(_told(one, f"waits: {first.reason}"), stuck=True)
     left = {place: given_up(state, one, steps[place], why.reason) for place, why in blocked.items()}
     return Turn(_told(one, one.message, left))
+
+
+def _expired(
+    state: ClusterState, operation: OperationRecord, blocked: Mapping[int, Blocked], stalled: str
+) -> dict[int, StepRecord]:
+    """The steps that fail because the operation is stalled, by their place: the running ones, or
+    else the blocked ones. Steps that only waited for the running ones still get their turn.
+    """
+    assert operation.plan is not UNSET
+    steps = operation.plan.steps
+    running = {
+        place: abandoned(state, operation, step, f"{stalled}: {_unfinished(step)}")
+        for place, step in enumerate(steps)
+        if step.state is StepState.RUNNING
+    }
+    return running or {
+        place: replace(steps[place], state=StepState.FAILED, reason=f"{stalled}: {why.reason}")
+        for place, why in blocked.items()
+    }
 
 
 class _End(NamedTuple):

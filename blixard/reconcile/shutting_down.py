@@ -17,6 +17,7 @@ async def shut_down(
     *,
     patience: float,
     wanted: Callable[[], bool],
+    forced: Callable[[], bool],
     changed: asyncio.Event,
 ) -> bool:
     """Press the power button until the guest is off; False where it does not heed that.
@@ -26,12 +27,13 @@ async def shut_down(
 
     :param patience: seconds to wait at most.
     :param wanted: whether the guest still is to be off.
+    :param forced: whether a forced stop is pending, which must not wait for the guest.
     :param changed: set when something has happened to it.
     """
     now, pressed = time.monotonic, float("-inf")
     until = now() + patience
     while (seen := await backend.observe(uuid)) is not None and not is_off(seen):
-        if now() >= until:
+        if now() >= until or forced():
             return False
         if wanted() and now() - pressed >= ACPI_REPEAT_SECONDS:
             await backend.shutdown(uuid)

@@ -16,6 +16,7 @@ from blixard.scheduler.vms import Declared, Plan, Wish
 from blixard.state.clones import OFF, why_not_as, why_not_copied
 from blixard.state.cluster import ClusterState
 from blixard.state.levels import why_not_yet
+from blixard.state.permits import why_busy
 from blixard.state.silence import why_unknown
 from blixard.state.snapshots import find
 
@@ -76,6 +77,8 @@ def _cloning(
     state: ClusterState, source: VmRecord, wish: Wish, copies: dict[str, str]
 ) -> Cloning | UnsetType:
     """How the disks are copied; UNSET where a copy of one file does it, as on every version."""
+    if source.moving is not UNSET:
+        raise BlixardError(Code.FAILED_PRECONDITION, why_busy(state, source), field="clone_of")
     not_plain = why_not_copied(source)
     if not not_plain and not wish.from_snapshot:
         return UNSET

@@ -108,7 +108,8 @@ async def get_operation(ctx: Request, request: r.GetOperationRequest) -> r.Opera
                         break
         except TimeoutError as error:
             found = _known(core.state, request.id)
-            why = f" ({found.message})" if found.message else ""
+            message = view(found, core.state).message
+            why = f" ({message})" if message else ""
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
                 f"operation {found.id} was {found.state} after {request.wait_seconds:g} s{why}",

@@ -15,6 +15,7 @@ from blixard.model.record import VmRecord
 from blixard.scheduler import move_time
 from blixard.services.core import Core, Request
 from blixard.state.cluster import ClusterState
+from blixard.vm.migrating import UNRESPONSIVE
 
 ANSWER_SECONDS = 5.0
 """How long a node has to measure a VM: a plan is worth something without that, too."""
@@ -24,10 +25,15 @@ _BLOCK = 512  # the unit of st_blocks, whatever the file system's is
 async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
     """What the VM's node says of it; None where it says nothing.
 
-    :raises BlixardError: FAILED_PRECONDITION where the guest is to move while it runs, and cannot.
+    :raises BlixardError: FAILED_PRECONDITION where the guest is to move while it runs, and cannot,
+        or where its process hangs.
     """
     vm = core.state.vms[planned.vm]
-    found = await measured(core, vm)
+    try:
+        found = await _ask_node(core, vm)
+    except BlixardError as error:
+        why = f"VM {vm.name} cannot migrate: {error.message}"
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="vm_name") from error
     if found is not None and planned.way is MigrationWay.LIVE and found.why_not_live:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -38,7 +44,23 @@ async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
 
 
 async def measured(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
-    """What the VM's node says of it; None where it says nothing."""
+    """What the VM's node says of it, for a plan; None where it says nothing.
+
+    A plan never migrates a running guest offline, so `why_not_live` includes the remedy.
+    """
+    try:
+        found = await _ask_node(core, vm)
+    except BlixardError as error:
+        return r.MeasureVmReply(why_not_live=error.message)
+    if found is None or not found.why_not_live:
+        return found
+    delete = "delete its snapshots, or " if vm.kept_snapshots else ""
+    remedy = f"{delete}migrate it first with: blixard vm migrate {vm.name} --offline"
+    return replace(found, why_not_live=f"{found.why_not_live} ({remedy})")
+
+
+async def _ask_node(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
+    """:raises BlixardError: only if the guest's process hangs."""
     try:
         async with asyncio.timeout(ANSWER_SECONDS):
             if vm.node == core.node:
@@ -46,7 +68,11 @@ async def measured(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
             reply = await core.ask(vm.node, r.MeasureVmRequest(name=vm.name))
             assert isinstance(reply, r.MeasureVmReply)
             return reply
-    except (BlixardError, TimeoutError):
+    except BlixardError as error:
+        if error.field == UNRESPONSIVE:
+            raise
+        return None
+    except TimeoutError:
         return None
 
 

@@ -31,6 +31,7 @@ from blixard.model.vm import Firmware
 from blixard.services.core import Core, Request
 from blixard.services.importing import Finished, watched
 from blixard.state.clones import OFF, why_not_cloned
+from blixard.state.permits import why_busy
 from blixard.vm import boot_state
 
 
@@ -42,7 +43,7 @@ async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r
     """
     core = ctx.core
     record = core.vm(request.name)
-    if reason := why_not_cloned(record):
+    if reason := why_busy(core.state, record) or why_not_cloned(record):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
     async with scratch(core) as file:
         items = watched(

@@ -18,6 +18,7 @@ from blixard.state import (
     addresses,
     archives,
     capacity,
+    clock_skew,
     clones,
     cordons,
     disk_damage,
@@ -133,6 +134,7 @@ COMMANDS: Mapping[type, Row] = {
         replicas.set_rules, "cluster/images", words.image_rules, level=c.PLACING_LEVEL
     ),
     c.NoteSilence: Row(silence.note, "", level=c.SILENCE_LEVEL),
+    c.ReportClock: Row(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
     c.PutPlatform: Row(platforms.put, "cluster/platform", words.platform, level=c.PLATFORM_LEVEL),
     c.GiveAddresses: Row(addresses.give, "", proposer=permits.its_node, level=c.ADDRESSES_LEVEL),
     c.BeginMigration: Row(
@@ -150,6 +152,9 @@ COMMANDS: Mapping[type, Row] = {
     ),
     c.ResolveOperation: Row(
         operations.resolve, words.operation, words.host_is_off, level=c.MOVING_LEVEL
+    ),
+    c.ExpireOperation: Row(
+        operations.expire, words.operation, operations.expired, level=c.INTEGRITY_LEVEL
     ),
     c.TidyOperation: Row(operations.tidy, "", proposer=operations.itself, level=c.MOVING_LEVEL),
     c.SetPlacementRules: Row(

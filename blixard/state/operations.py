@@ -140,6 +140,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
     )
     if body.sends:
         new = replace(new, turn=old.turns + 1, sending=True, arrived=UNSET)
+        if command.level >= c.INTEGRITY_LEVEL:
+            new = replace(new, sent_at_ms=state.clock_ms)
     if new.state is not old.state or (body.arrived and old.arrived is not True):
         new = replace(new, since_ms=state.clock_ms)
     if new.state is not old.state and not {new.state, old.state} <= _ON_THE_WAY:
@@ -173,6 +175,27 @@ def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> 
             field="id",
         )
     return put(state, replace(one, cancel=True)), one.id
+
+
+def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> Step:
+    """End a migration that has missed a deadline, or mark it as overdue if that is not safe.
+
+    The target removes its copy when a migration ends, and once the source has begun to send, that
+    copy may be the only one. The source aborts an overdue migration and then ends it.
+    """
+    old = _known(state, body.id)
+    if old.ended or old.state is not body.seen or old.turns != body.turn:
+        raise Refused(Code.CONFLICT, f"operation {old.id} has made progress meanwhile")
+    if old.may_have_left:
+        return put(state, replace(old, overdue=body.reason)), old.id
+    end = _S.CANCELLED if body.cancelled else _S.FAILED
+    new = replace(old, state=end, since_ms=state.clock_ms, message=body.reason)
+    return _over(state, new), old.id
+
+
+def expired(before: ClusterState, command: c.Command, body: c.ExpireOperation) -> tuple[str, ...]:
+    """For the audit log: the state in which the migration missed its deadline."""
+    return (f"operation={body.id}", f"deadline_missed={body.seen.value}")
 
 
 def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -> Step:
@@ -259,7 +282,7 @@ def _moved(state: ClusterState, one: OperationRecord) -> Step:
     moved = replace(vm, node=one.target, epoch=one.epoch + 1, revision=vm.revision + 1)
     moved = standbys.without(moved, one.target)  # beside the disks themselves it saves nothing
     state = vm_table.put(replace(state, volumes=volumes), addresses.arrived(state, moved))
-    return put(state, one), one.id
+    return put(state, replace(one, overdue=UNSET)), one.id
 
 
 def _over(state: ClusterState, one: OperationRecord) -> ClusterState:

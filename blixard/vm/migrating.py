@@ -19,6 +19,10 @@ if TYPE_CHECKING:
     from blixard.vm.backend import Domain
 
 
+UNRESPONSIVE = "process"
+"""The `field` of errors about a guest whose process hangs."""
+
+
 class Berth(msgspec.Struct, frozen=True, kw_only=True):
     """Where a guest finds at the target what its definition names by place.
 
@@ -155,6 +159,9 @@ class Migrating(Protocol):
 
         Waits until the hypervisor is done with it, and lets a guest go on that the attempt has
         left paused. One that is off is here too. False: the target has the only copy.
+
+        Nothing may lead to the target any more. Raises `unresponsive` for a paused guest whose
+        process hangs: the hypervisor may still be about to give that guest up.
         """
         ...
 
@@ -167,8 +174,17 @@ class Migrating(Protocol):
         ...
 
     async def why_not_live(self, uuid: str) -> str:
-        """Why a guest that is on cannot move while it runs, in words; '' where it can."""
+        """Why a guest that is on cannot move while it runs, in words; '' where it can.
+
+        Raises `unresponsive` for a guest whose process hangs, which cannot shut down either.
+        """
         ...
+
+
+def unresponsive(why: str) -> BlixardError:
+    """The error for a guest whose process hangs; `why` says how that shows."""
+    message = f"{why}: get the process running again, or stop the VM with --force"
+    return BlixardError(Code.FAILED_PRECONDITION, message, field=UNRESPONSIVE)
 
 
 def runs_here(uuid: str) -> BlixardError:

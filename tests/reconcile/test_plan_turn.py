@@ -23,7 +23,7 @@ from blixard.model.operation import (
 from blixard.model.record import VmReport
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.plan_steps import ATTEMPTS, Caps, Now
-from blixard.reconcile.plan_turn import ENDING_SECONDS, PATIENCE_SECONDS, next_turn
+from blixard.reconcile.plan_turn import ENDING_SECONDS, PATIENCE_SECONDS, STALLED_SECONDS, next_turn
 from blixard.state.cluster import ClusterState
 from tests.state.test_cordons import cluster, ordered, record
 from tests.state.test_operations import told
@@ -307,7 +307,7 @@ def test_nobody_waits_for_ever_for_a_node_that_died() -> None:
     assert leader.stuck
     one = leader.go_on(stuck_seconds=PATIENCE_SECONDS)
     assert (one.state, "VM b is still there: node n1 has" in one.message) == (_S.FAILED, True)
-    assert leader.moves.keys() == {"a", "b"}, "they go on once it is back"
+    assert leader.moves.keys() == {"a", "b"}, "they have deadlines of their own"
 
 
 def test_a_hypervisor_that_hangs_does_not_keep_a_drain_from_its_end() -> None:
@@ -337,3 +337,38 @@ def test_a_drain_of_an_empty_node_is_over_at_once() -> None:
     leader = drain()
     assert (leader.go_on().state, leader.one.message) == (_S.COMPLETED, "no VM had to move")
     assert leader.one.plan == PlanRecord(steps=())
+
+
+def test_an_order_that_is_never_carried_out_fails_the_drain() -> None:
+    leader = drain(replace(step("a"), way=_W.SHUT_DOWN))
+    assert not leader.go_on(stalled_seconds=STALLED_SECONDS - 1).ended
+    ended = leader.go_on(stalled_seconds=STALLED_SECONDS)
+    assert ended.state is _S.FAILED
+    assert "no progress for 15 min: its order was not carried out yet" in ended.message
+
+
+def test_a_vm_that_stays_busy_fails_the_drain() -> None:
+    leader = drain(step("a"))
+    leader.state = told(leader.state, ordered(leader.state, "a", Power.PAUSED))
+    assert leader.go_on().message.startswith("waits: VM a is ")
+    ended = leader.go_on(stalled_seconds=STALLED_SECONDS)
+    assert (ended.state, "no progress for 15 min: VM a is " in ended.message) == (_S.FAILED, True)
+
+
+@pytest.mark.parametrize("silent", [False, True])
+def test_a_guest_that_never_goes_off_fails_the_drain(silent: bool) -> None:
+    leader = drain(step("a"))
+    delete = c.DeleteVm(uuid="a", stop_force=False, stop_timeout_seconds=5)
+    leader.state = told(leader.state, delete, c.NoteSilence(node="n1", silent=silent))
+    assert leader.go_on().message.startswith("waits until no guest is on n1")
+    assert leader.go_on(stuck_seconds=PATIENCE_SECONDS).ended is silent
+    ended = leader.go_on(stalled_seconds=STALLED_SECONDS)
+    assert (ended.state, "guests are still on n1: a" in ended.message) == (_S.FAILED, True)
+
+
+def test_a_drain_names_the_silent_target_of_its_migration() -> None:
+    leader = drain(step("a"))
+    leader.go_on()
+    target = leader.moves["a"].target
+    leader.state = told(leader.state, c.NoteSilence(node=target, silent=True))
+    assert f"moves a to {target} (node {target} has not answered" in leader.go_on().message

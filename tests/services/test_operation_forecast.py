@@ -14,15 +14,18 @@ from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import MigrationWay
+from blixard.model.operation import MigrationWay, PlannedWay, Unmovable
 from blixard.model.operation import OperationState as S
 from blixard.model.placement import RoomRecord
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.services.operation_forecast import forecast, look
+from blixard.vm.fake.migration import FakeMigration
+from blixard.vm.migrating import unresponsive
 from tests.support.moves import advance, begin, operation
 from tests.support.node import InProcessNode
 
 MIB = 1 << 20
+DRAIN = "NodeService/DrainNode"
 PLAN = r.MigrateVmRequest(vm_name="web1", dry_run=True)
 
 
@@ -86,6 +89,8 @@ async def test_a_guest_that_cannot_move_while_it_runs_is_refused_at_once(
             await node.call("VmService/MigrateVm", move)
         assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "offline")
     assert not node.state.operations
+    with pytest.raises(BlixardError, match=r"delete its snapshots, or .* migrate web2 --offline"):
+        await node.call(DRAIN, r.DrainNodeRequest(name="n1"))
     offline = r.MigrateVmRequest(vm_name="web2", dry_run=True, offline=True)
     assert (await node.call("VmService/MigrateVm", offline)).operation.target == "n2"
 
@@ -141,3 +146,28 @@ async def test_the_targets_disk_has_room_for_the_files(node: InProcessNode, targ
     await node.propose(c.ReportRoom(room=replace(room, free_mib=4)), "n2")
     begun = (await node.call("VmService/MigrateVm", move)).operation
     assert (begun.target, begun.progress.bytes_total // MIB) == ("n2", 3)
+
+
+async def test_a_hung_guest_is_unmovable(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def hung(self: object, uuid: str) -> str:
+        raise unresponsive("its QEMU process is stopped (SIGSTOP)")
+
+    monkeypatch.setattr(FakeMigration, "why_not_live", hung)
+    for offline in (False, True):
+        with pytest.raises(BlixardError, match="VM web1 cannot migrate: its QEMU process is stop"):
+            await node.call("VmService/MigrateVm", replace(PLAN, offline=offline))
+    drain = r.DrainNodeRequest(name="n1", dry_run=True, unmovable=Unmovable.SHUT_DOWN)
+    (step,) = (await node.call(DRAIN, drain)).operation.steps
+    assert (step.way, "SIGSTOP" in step.reason) == (PlannedWay.SHUT_DOWN, True)
+
+
+async def test_a_clone_and_a_resize_name_the_migration_that_has_the_vm(node: InProcessNode) -> None:
+    begun = (await node.call("VmService/MigrateVm", r.MigrateVmRequest(vm_name="web1"))).operation
+    with pytest.raises(BlixardError, match=f"operation {begun.id}"):
+        await node.apply("web2", clone_of="web1")
+    grow = c.ChangeVolume(
+        name="data", expect_revision=node.state.volumes["data"].revision, size_mib=2
+    )
+    assert f"operation {begun.id}" in (await node.propose(grow)).message

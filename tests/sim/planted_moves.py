@@ -20,7 +20,7 @@ from blixard.state import operations
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.operations import Step as Ruled
-from tests.sim.moves import daemons, programs
+from tests.sim.moves import daemons, people, programs
 from tests.sim.moves.cluster import States
 from tests.sim.moves.daemons import Daemons
 from tests.sim.moves.programs import Do, Here, Program, advance
@@ -107,6 +107,13 @@ def _resolve_whatever_has_arrived() -> dict[type, Any]:
     return {**COMMANDS, c.ResolveOperation: COMMANDS[c.ResolveOperation]._replace(rule=take)}
 
 
+def _expire_whatever_was_sent() -> dict[type, Any]:
+    def take(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> Ruled:
+        return operations.given_up(state, state.operations[body.id], body.reason), body.id
+
+    return {**COMMANDS, c.ExpireOperation: COMMANDS[c.ExpireOperation]._replace(rule=take)}
+
+
 def _see_no_leftovers(state: ClusterState, vm: Any, target: str) -> str:
     tidied = {key: replace(one, left_on=UNSET) for key, one in state.operations.items()}
     return _why_not_moved(replace(state, operations=HashTrieMap(tidied)), vm, target)
@@ -173,6 +180,16 @@ MOVE_DEFECTS = (
         "word_for_a_part_of_a_guest",
         ((rules, "COMMANDS", _resolve_whatever_has_arrived()),),
         left=Left(all=3, moves=1, orders=1, lies=1),
+    ),
+    MoveDefect(
+        "leader_ends_a_migration_that_is_sending",
+        ((rules, "COMMANDS", _expire_whatever_was_sent()),),
+        left=Left(all=2, moves=1, expiries=1),
+    ),
+    MoveDefect(
+        "no_deadline_for_a_lost_host",
+        ((people, "expiry", lambda *arguments: None),),
+        left=Left(all=2, moves=1, dark=1, losses=1),
     ),
     MoveDefect(
         "empty_disk_for_a_lost_one",

@@ -7,9 +7,10 @@ from unittest.mock import patch
 import pytest
 
 from blixard.model.errors import BlixardError
+from blixard.reconcile import deadline_loop
 from blixard.reconcile.departing import Departure
 from tests.sim.hosts.__main__ import main
-from tests.sim.hosts.run import run
+from tests.sim.hosts.run import LOSS_EVERY, run
 
 
 @pytest.mark.parametrize("first", [1, 11])
@@ -35,6 +36,11 @@ def test_a_mistake_is_found() -> None:
 
     with patch.object(Departure, "_failed", gone):
         assert any(run(seed).violation for seed in range(1, 40))
+
+
+def test_a_migration_that_waits_for_ever_for_a_lost_host_is_found() -> None:
+    with patch.object(deadline_loop, "expiry", lambda *arguments: None):
+        assert any(" is preparing" in run(seed).violation for seed in range(0, 200, LOSS_EVERY))
 
 
 def test_the_command_counts(capsys: pytest.CaptureFixture[str]) -> None:

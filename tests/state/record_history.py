@@ -306,6 +306,12 @@ async def moves(node: InProcessNode) -> None:
         await advance(node, "00000001", proposer, *steps)
     assert (node.vm("goer").node, node.vm("goer").epoch) == ("n5", 1)
     await begin(node, "goer", "00000003", source="n5", target="n1")
+    for seen in (state.TRANSFERRING, state.PREPARING):
+        await node.propose(c.ExpireOperation(id="00000003", seen=seen, turn=0, reason="too slow"))
+    await node.propose(c.TidyOperation(id="00000003", node="n1"))
+    await begin(node, "goer", "00000004", source="n5", target="n1")
+    for wrong in (True, False):
+        await node.propose(c.ReportClock(wrong=wrong), "n5")
     await node.propose(c.CordonNode(node="n5"))
 
 

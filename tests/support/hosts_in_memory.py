@@ -37,6 +37,7 @@ from blixard.model.operation import (
 from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
+from blixard.reconcile.deadline_loop import DeadlineLoop
 from blixard.reconcile.holder_loop import HolderLoop
 from blixard.reconcile.image_copies import ImageCopies
 from blixard.reconcile.loop import ReconcileLoop
@@ -238,6 +239,7 @@ class Host:
             random=os.urandom,
         )
         self.plans = PlanLoop(plans, on_failure=self.defects.append)
+        self.deadlines = DeadlineLoop(plans, on_failure=self.defects.append)
         self.old_disks = OldDiskLoop(ports, self.layout, on_failure=self.defects.append)
         self.old_disks.start()
         standbys = StandbyPorts(
@@ -257,12 +259,14 @@ class Host:
         self.vms.start()
         self.moves.start()
         self.plans.start()
+        self.deadlines.start()
 
     async def stop(self) -> None:
         await self.old_disks.close()
         await self.protect.close()
         self.ways.admit = None
         await self.holder.close()
+        await self.deadlines.close()
         await self.plans.close()
         await self.moves.close()
         await self.vms.close()

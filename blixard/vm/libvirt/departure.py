@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -69,6 +70,7 @@ class Departure:
     :param move: the blocking call, which returns when the guest is gone; given a virConnect.
     :param told: hears how far it is.
     :param at_switch: what is left to do once the guest stands still, beside the rest of the move.
+    :param why_unresponsive: why the guest's QEMU hangs; '' if it does not. Never waits for QEMU.
     :param timeout_seconds: after which any other call counts as unanswered. The move itself may
         take as long as those are answered.
     """
@@ -83,10 +85,12 @@ class Departure:
         *,
         workload: Workload,
         at_switch: Callable[[], Coroutine[Any, Any, None]],
+        why_unresponsive: Callable[[], Awaitable[str]],
         timeout_seconds: float,
     ) -> None:
         self._uri = uri
         self._at_switch = at_switch
+        self._why_unresponsive = why_unresponsive
         self._beside: asyncio.Task[None] | None = None
         self._uuid = uuid
         self._move = move
@@ -122,6 +126,7 @@ class Departure:
             try:
                 await self._follow(self._moving)
             except BaseException:
+                self._moving.add_done_callback(_discard_result)
                 await uninterrupted(self._give_up())
                 raise
             gone = self._outcome(self._moving)
@@ -223,12 +228,21 @@ class Departure:
         return True
 
     async def _give_up(self) -> None:
-        """Nobody waits for it any more, or libvirt does not answer: leave nothing under way."""
+        """Nobody waits for it any more, or libvirt does not answer: leave nothing under way.
+
+        A hung QEMU cannot abort. Its migration fails once it runs again, because the caller has
+        closed the tunnel by then.
+        """
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                await self.stop()
+                while not (why := await self._why_unresponsive()):
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(LOOK_SECONDS):
+                            await self.stop()
+                            return
         except (BlixardError, TimeoutError) as error:
-            _log.warning("domain %s may still be moving: %s", self._uuid, error)
+            why = str(error)
+        _log.warning("domain %s may still be moving: %s", self._uuid, why)
 
     async def _ask(self, operation: str, function: Callable[..., T]) -> T:
         assert self._line is not None, "what is under way has one"
@@ -242,6 +256,11 @@ class Departure:
             operation=operation,
             seconds=self._timeout_seconds,
         )
+
+
+def _discard_result(moving: asyncio.Future[None]) -> None:
+    """Keeps asyncio from logging the error of an abandoned migration as unhandled."""
+    moving.exception()
 
 
 def _defect(error: BaseException) -> None:

@@ -12,7 +12,7 @@ import libvirt
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.backend import DomainState
 from blixard.vm.libvirt import migration_limits
-from blixard.vm.libvirt.definitions import definition_xml
+from blixard.vm.libvirt.definitions import definition_xml, is_held_up
 from blixard.vm.libvirt.domain_xml import parsed
 from blixard.vm.libvirt.domains import UNDEFINE_ALONE
 from blixard.vm.libvirt.errors import RETRY_AFTER_SECONDS, is_no_domain, is_wrong_state
@@ -21,7 +21,8 @@ from blixard.vm.libvirt.lookup import look_up, our_domain
 from blixard.vm.libvirt.migration_xml import at_berth, what_stays
 from blixard.vm.libvirt.progress import Figures, Limits, figures
 from blixard.vm.libvirt.states import ARRIVING, domain_state
-from blixard.vm.migrating import Berth, Sockets, runs_here
+from blixard.vm.libvirt.unresponsive import why_unresponsive
+from blixard.vm.migrating import Berth, Sockets, runs_here, unresponsive
 
 T = TypeVar("T")
 
@@ -128,6 +129,14 @@ def recall(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
         return False
     domain = found.domain
     try:
+        if why := why_unresponsive(domain):
+            # libvirt gives a guest up only after it has seen the guest pause, and has heard from
+            # the target, which it cannot reach any more.
+            if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING:
+                return True
+            raise unresponsive(why)
+        if is_held_up(domain):  # the question for its job would wait for the monitor
+            return None
         if domain.isActive() and _is_leaving(domain):
             domain.abortJob()
             return None

@@ -23,6 +23,7 @@ from blixard.vm.libvirt import (
     migration_limits,
     tpm_state,
 )
+from blixard.vm.libvirt import unresponsive as hung
 from blixard.vm.libvirt.address_watch import AddressWatch
 from blixard.vm.libvirt.apart import Apart
 from blixard.vm.libvirt.carrying import Parting
@@ -33,7 +34,7 @@ from blixard.vm.libvirt.networks import prepare
 from blixard.vm.libvirt.nics_xml import card, kept_addresses
 from blixard.vm.libvirt.offline_calls import OfflineCalls
 from blixard.vm.libvirt.readings import Readings
-from blixard.vm.migrating import Berth, Pace, Sent, Sockets
+from blixard.vm.migrating import Berth, Pace, Sent, Sockets, unresponsive
 from blixard.vm.network_table import NetworkTable
 from blixard.vm.overlay import ensure_overlay
 from blixard.vm.serial import SerialWork
@@ -87,6 +88,7 @@ class MigrationCalls(OfflineCalls):
         check_uuid(uuid)
 
         async def in_its_turn() -> bool:
+            await self._check_responsive(uuid)
             await self._readings.before_change(uuid, "the domain moves to another host")
             if berth.live:
                 return await self._send_guest(uuid, berth, sockets, pace, told)
@@ -117,7 +119,16 @@ class MigrationCalls(OfflineCalls):
 
     async def why_not_live(self, uuid: str) -> str:
         look = partial(migration.why_not_live, uuid=check_uuid(uuid), owner=self._owner)
+        await self._check_responsive(uuid)
         return await self._guests.call(f"look at domain {uuid}", look)
+
+    async def _check_responsive(self, uuid: str) -> None:
+        if why := await self._why_unresponsive(uuid):
+            raise unresponsive(why)
+
+    async def _why_unresponsive(self, uuid: str) -> str:
+        look = partial(hung.check, uuid=uuid, owner=self._owner)
+        return await self._connection.call(f"look at the process of domain {uuid}", look)
 
     async def _send_guest(
         self,
@@ -145,6 +156,7 @@ class MigrationCalls(OfflineCalls):
             told,
             workload=workload,
             at_switch=partial(console_history.send, Path(log), sockets),
+            why_unresponsive=partial(self._why_unresponsive, uuid),
             timeout_seconds=self._call_timeout_seconds,
         )
         return await self._under_way(uuid, departure, departure.run())

@@ -179,10 +179,15 @@ def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
 
 def qemu_pid(definition: Definition, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
     """The pid of the domain's QEMU process; None if it cannot be told for certain."""
+    return pid_of(definition.name, definition.uuid, runtime)
+
+
+def pid_of(name: str, uuid: str, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
+    """As `qemu_pid`, for a domain whose definition cannot be read."""
     try:
-        pid = int((runtime / f"{definition.name}.pid").read_text())
+        pid = int((runtime / f"{name}.pid").read_text())
         command = Path(f"/proc/{pid}/cmdline").read_bytes()
     except (OSError, ValueError):
         return None  # it ended while we looked, or another libvirt keeps the file elsewhere
     # A pid file can outlive its process, and the number can then be anybody's.
-    return pid if definition.uuid.encode() in command else None
+    return pid if uuid.encode() in command else None

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from blixard.aiokit.watermark import Watermark
+from blixard.consensus.core.messages import ConfState
+from blixard.consensus.raft.membership import Membership, Standing
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.boot_loop import BootLoop
+from blixard.reconcile.deadline_loop import DeadlineLoop
 from blixard.reconcile.image_copies import ImageCopies
 from blixard.reconcile.loop import ReconcileLoop
 from blixard.reconcile.migration_loop import MigrationLoop
 from blixard.reconcile.migration_ports import MigrationPorts
+from blixard.reconcile.plan_loop import PlanPorts
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.standby.store import StandbyStore
@@ -31,6 +37,33 @@ if TYPE_CHECKING:
 TURN = 10_000
 PATIENCE_SECONDS = 3.0
 STOP_SECONDS = 5
+
+
+class Leadership:
+    """Who leads, as one daemon has heard: an old leader may not know yet that it is none."""
+
+    def __init__(self, own: str) -> None:
+        self._own, self._leader = own, ""
+        self._terms = Watermark()
+
+    def hear(self, leader: str, term: int) -> None:
+        if term > self._terms.value:
+            self._leader = leader
+            self._terms.advance(term)
+
+    def standing(self) -> Standing:
+        return Standing(
+            node=1,
+            leader=int(self._leader == self._own),
+            term=self._terms.value,
+            commit=0,
+            applied=0,
+            configuration=ConfState(),
+        )
+
+    async def standings(self) -> AsyncIterator[Standing]:
+        async for _ in self._terms.watch():
+            yield self.standing()
 
 
 class Daemon:
@@ -80,6 +113,18 @@ class Daemon:
             on_failure=world.fail,
         )
         world.clock.after(1, self.loop.take, self.boot.start)
+        self.leadership = Leadership(host.name)
+        self.leader_ports = PlanPorts(
+            state=replica.state,
+            watch=replica.watch,
+            propose=replica.propose,
+            membership=cast("Membership", self.leadership),
+            age_ms=lambda: world.clock.now // 1000,
+            random=world.random.randbytes,
+            stop_timeout_seconds=STOP_SECONDS,
+        )
+        self.deadlines = DeadlineLoop(self.leader_ports, on_failure=world.fail)
+        world.clock.after(1, self.loop.take, self.deadlines.start)
 
     def _begin(self) -> None:
         self.vms.start()

@@ -15,6 +15,7 @@ from blixard.model.image import ImageFormat
 from blixard.model.operation import OperationState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power, VmSpec
+from blixard.reconcile.deadlines import active_migrations
 from blixard.scheduler.moves import Move, plan_move
 from blixard.vm.fake.migration import ARRIVED
 from tests.sim.hosts.world import World
@@ -47,11 +48,18 @@ class People:
             self.create()
         self._wait()
 
+    def lose_participant(self) -> None:
+        """One end of an active migration, or else any host, goes off and never comes back."""
+        world = self._world
+        active = active_migrations(world.log.state)
+        ends = [node for migration in active for node in (migration.source, migration.target)]
+        world.lose(world.hosts[self._random.choice(ends or list(world.hosts))])
+
     def end(self) -> None:
-        """Nothing more happens, and all that was broken is mended."""
+        """Nothing more happens, and all that was broken is repaired, except for a lost host."""
         self._ended = True
         world = self._world
-        world.log.leads, world.log.loses = True, 0.0
+        world.log.leads, world.log.loses, world.elections = True, 0.0, 0.0
         for host in world.hosts.values():
             host.hypervisor.fails = 0.0
             world.power_on(host)

@@ -23,6 +23,8 @@ from tests.sim.hosts.world import World
 from tests.sim.nodes.surroundings import simulated
 
 SECONDS = 45
+LOSS_EVERY = 2
+"""In the runs whose seed is a multiple of this, a host never comes back in the end."""
 _build_seed = lru_cache(maxsize=64)(storage.build_seed)  # the same few again and again
 MEMORY = Path("/dev/shm")
 
@@ -60,6 +62,8 @@ def _outcome(seed: int, seconds: float, world: World, new_people: type[People]) 
     people = new_people(world)
     try:
         world.go(seconds)
+        if seed % LOSS_EVERY == 0:
+            people.lose_participant()
         people.end()
         world.settle()
     except Violation as error:

@@ -12,6 +12,7 @@ from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.vm import Power, VmState
+from blixard.reconcile.deadlines import why_waiting
 from blixard.vm.backend import DomainState
 from blixard.vm.fake.domains import FACTS
 from blixard.vm.fake.store import Record
@@ -25,8 +26,8 @@ from tests.support.hosts_in_memory import IMAGE, SHA
 
 NO_LIMIT = 10**12
 WRITE_SECONDS = 1.0
-END_SECONDS = 900
-"""So long everything may take to come to its end once all is healed."""
+END_SECONDS = 2400
+"""So long everything may take to come to its end once all is healed but a lost host."""
 _ON = (DomainState.RUNNING, DomainState.STOPPING)
 
 
@@ -56,6 +57,10 @@ class World:
         """VMs of which a person chose the copy that counts; it may be the older one."""
         self.cut: set[str] = set()
         """VMs that were on when their host lost its power."""
+        self.lost = ""
+        """The host that never comes back; '' if all do."""
+        self.elections = 0.05
+        """The chance that a healthy leader is replaced. Each new leader restarts the deadlines."""
         self._failure: BaseException | None = None
         self._ended: list[Daemon] = []
         """Kept as they are: one that is collected would finish what it had begun."""
@@ -77,6 +82,8 @@ class World:
             self.log.decide(c.HoldImage(sha256=SHA, node=host.name), host.name)
             self.clock.after(2, self.start, host)
         self._write()
+        self.leader, self.term = "n1", 1
+        self._elect()
 
     # Daemons and hosts.
 
@@ -107,13 +114,35 @@ class World:
         host.hypervisor.lose_power()
         self.log.decide(c.NoteSilence(node=host.name, silent=True), "n1")
 
+    def lose(self, host: Host) -> None:
+        """The host loses its power for good."""
+        self.lost = host.name
+        if not host.hypervisor.dark:
+            self.power_off(host)
+
     def power_on(self, host: Host) -> None:
         """It boots."""
-        if host.hypervisor.dark:
+        if host.hypervisor.dark and host.name != self.lost:
             host.hypervisor.dark = False
             host.boots += 1
             self.log.decide(c.NoteSilence(node=host.name, silent=False), "n1")
             self.start(host)
+
+    def _elect(self) -> None:
+        """Another host leads where the leader is down or stands still, or for no reason at all."""
+        there = {
+            name: host.daemon
+            for name, host in self.hosts.items()
+            if host.daemon is not None and not host.daemon.loop.paused
+        }
+        if there and (self.leader not in there or self.random.random() < self.elections):
+            self.leader, self.term = self.random.choice(list(there)), self.term + 1
+        for host in self.hosts.values():
+            if host.daemon is not None:
+                hear = host.daemon.leadership.hear
+                after = self.log.delay()
+                self.clock.after(after, host.daemon.loop.take, hear, self.leader, self.term)
+        self.clock.after(int((0.5 + 2 * self.random.random()) * SECOND), self._elect)
 
     # What must hold.
 
@@ -175,16 +204,30 @@ class World:
             f"operation {one.id} of {one.name} from {one.source} to {one.target} is {one.state}"
             f"{', left on ' + ', '.join(one.leftovers) if one.leftovers else ''}: {one.message}"
             for one in state.operations_sorted()
-            if not _is_over(one)
+            if not self._is_settled(one)
         ]
         if found:
             return found
+        # The lost host has these VMs, or the last word on them.
+        out_of_reach = {vm.uuid for vm in state.vms.values() if vm.node == self.lost}
         for host in self.hosts.values():
             for uuid, record in host.hypervisor.records.items():
                 vm = state.vms.get(uuid)
-                if vm is None or vm.node != host.name:
+                misplaced = vm is None or vm.node != host.name
+                if misplaced and host.name != self.lost and uuid not in out_of_reach:
                     found.append(f"{record.domain.name} is still on {host.name}")
-        return found + [why for vm in state.vms_sorted() if (why := self._why_not(vm))]
+        others = [vm for vm in state.vms_sorted() if vm.uuid not in out_of_reach]
+        return found + [why for vm in others if (why := self._why_not(vm))]
+
+    def _is_settled(self, operation: OperationRecord) -> bool:
+        """An operation has ended, or it says that it waits for the lost host and has to."""
+        if operation.ended:
+            return set(operation.leftovers) <= {self.lost}
+        state = self.log.state
+        if operation.plan is not UNSET or state.vms[operation.vm].node != self.lost:
+            return False
+        says_why = f"Bring {self.lost} back" in why_waiting(state, operation)
+        return operation.may_have_left and says_why and operation.overdue is not UNSET
 
     def _why_not(self, vm: VmRecord) -> str:
         """Why a VM is not as it is to be."""
@@ -211,10 +254,6 @@ class World:
         """Its host did not come to start it again after a boot."""
         moves = self.log.state.operations.values()
         return any(one.vm == vm.uuid and one.way is MigrationWay.OFFLINE for one in moves)
-
-
-def _is_over(one: OperationRecord) -> bool:
-    return one.ended and not one.leftovers
 
 
 def _written(record: Record) -> list[str]:

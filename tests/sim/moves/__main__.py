@@ -1,13 +1,14 @@
 """Everything that can happen to a VM that moves, in every order.
 
     python -m tests.sim.moves                  # whatever 3 events lead to: some seconds
-    python -m tests.sim.moves --events 4       # half a minute of a core
+    python -m tests.sim.moves --events 4       # minutes of a core
     python -m tests.sim.moves --hosts 3 --depth 40
     python -m tests.sim.moves --recoveries 2   # it has copies too, and is started from them
 
 An event is what is not the way things go: an order, a fault of a hypervisor, a daemon or a host
-that ends, a word that comes late. Exit codes: 0 everything held, 1 a copy was lost, two ran, or an
-operation cannot end; the shortest way there is printed.
+that ends, a word that comes late, a deadline that passes. A host may never come back: an operation
+must then end, or say that it waits for that host. Exit codes: 0 everything held, 1 a copy was lost,
+two ran, or an operation cannot end; the shortest way there is printed.
 """
 
 from __future__ import annotations

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import inf
 
 from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.vm import Power, VmState
+from blixard.reconcile.deadlines import Elapsed, active_migrations, expiry
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, VM, States
 from tests.sim.moves.hypervisor import Move
@@ -30,18 +32,36 @@ class People:
         yield from self._orders(world)
         yield from self._meddles(world)
         yield from self._kills(world)
+        yield from self._expires_early(world)
         yield from self._resolves(world)
         yield from self._recovers(world)
 
     def mends(self, world: World) -> Iterator[Move]:
-        """Hosts that get their power back: that always comes."""
+        """Hosts that get their power back: that always comes, except for a lost host."""
         for node, dark in enumerate(world.dark):
-            if dark:
+            if dark and node != world.lost:
                 lit = world._replace(dark=put(world.dark, node, False))
                 yield (
                     f"n{node + 1} has power",
                     self._silent(lit, node, silent=False),
                 )
+
+    def deadlines(self, world: World) -> Iterator[Move]:
+        """The leader's deadline for a node that has no power: it passes without anybody's doing."""
+        if any(world.dark):
+            yield from self._expires(world, Elapsed(progress=0.0, obstacle=inf))
+
+    def _expires_early(self, world: World) -> Iterator[Move]:
+        """Safety must not depend on time: any deadline can pass at any moment."""
+        if (spent := world.less("expiries")) is not None:
+            yield from self._expires(spent, Elapsed(progress=inf, obstacle=inf))
+
+    def _expires(self, world: World, elapsed: Elapsed) -> Iterator[Move]:
+        state = self._states[world.log]
+        for migration in active_migrations(state):
+            if body := expiry(state, migration, elapsed, 0):
+                # One reason for all: worlds that differ only in a text are the same.
+                yield from self._told(world, f"{body.id} expires", replace(body, reason="overdue"))
 
     def _letters(self, world: World) -> Iterator[Move]:
         for at, (node, body) in enumerate(world.letters):
@@ -103,6 +123,9 @@ class People:
                 if not world.dark[node]:
                     off = self._silent(dark(spent, node), node, silent=True)
                     yield f"n{node + 1} loses its power", off
+                    if off.left.losses:
+                        lost = off._replace(lost=node, left=off.left._replace(losses=0))
+                        yield f"n{node + 1} is lost for good", lost
 
     def _meddles(self, world: World) -> Iterator[Move]:
         """Somebody removes a domain by hand, and leaves its disk: before it is sent, that is. Later

@@ -17,7 +17,7 @@ from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.departing import ATTEMPTS
-from blixard.reconcile.migrations import Step, runs_there, why_stay
+from blixard.reconcile.migrations import Step, end_state, runs_there, why_stay
 from blixard.reconcile.plan import Plan, plan, report
 from blixard.reconcile.plan import Step as WorkerStep
 from blixard.vm.backend import DomainState, Observation
@@ -68,7 +68,7 @@ def send(here: Here) -> Program:
         yield advance(one, missing(one))
         return
     if why_stay(one, vm):
-        yield from _stays(one, vm, _S.CANCELLED)
+        yield from _stays(one, vm, end_state(one, vm))
         return
     if not (yield advance(one, one.state, sends=True)):
         return
@@ -101,7 +101,8 @@ def _stays(one: OperationRecord, vm: VmRecord, state: OperationState) -> Program
 def give_up(here: Here) -> Program:
     """`_Participant._take`."""
     assert here.one is not None
-    yield advance(here.one, _S.CANCELLED)
+    assert here.vm is not None
+    yield advance(here.one, end_state(here.one, here.vm))
 
 
 def receive(here: Here) -> Program:

@@ -7,7 +7,10 @@ from dataclasses import dataclass
 
 from msgspec import UNSET
 
+from blixard.model.operation import OperationRecord
 from blixard.model.vm import Power
+from blixard.reconcile.deadlines import why_waiting
+from blixard.state.cluster import ClusterState
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, VM, States
 from tests.sim.moves.daemons import Daemons
@@ -80,7 +83,8 @@ class Search:
     def _moves(self, world: World) -> Iterator[tuple[bool, Move]]:
         for move in self._daemons.moves(world):
             yield True, move
-        for of in (hypervisor.goes_on, self._people.mends, self._daemons.stops):
+        people = self._people
+        for of in (hypervisor.goes_on, people.mends, people.deadlines, self._daemons.stops):
             for move in of(world):
                 yield True, move
         for of in (hypervisor.goes_wrong, self._people.moves):
@@ -120,13 +124,17 @@ class Search:
             return True
         world = self._worlds[number]
         state = self._states[world.log]
-        if any(not one.ended or one.leftovers for one in state.operations.values()):
+        lost = NODES[world.lost] if world.lost >= 0 else ""
+        if not all(_is_settled(state, operation, lost) for operation in state.operations.values()):
             return False
         if any(one.awaited for one in state.old_disks.values()):
             return False
         vm = state.vms.get(VM)
+        guests = {at: guest for at, guest in enumerate(world.guests) if at != world.lost}
         if vm is None:
-            return all(guest is Guest.NONE for guest in world.guests)
+            return all(guest is Guest.NONE for guest in guests.values())
+        if vm.node == lost:
+            return True
         if vm.moving is not UNSET or not vm.settled or vm.deleting:
             return False
         home = NODES.index(vm.node)
@@ -134,7 +142,7 @@ class Search:
         return (
             world.guests[home] is Guest.RUNNING
             or (may_be_off and world.guests[home] in {Guest.OFF, Guest.CRASHED})
-        ) and all(guest is Guest.NONE for at, guest in enumerate(world.guests) if at != home)
+        ) and all(guest is Guest.NONE for at, guest in guests.items() if at != home)
 
     def _way(self, number: int) -> str:
         steps = []
@@ -142,3 +150,12 @@ class Search:
             number, move = self._came[number]
             steps.append(move)
         return "\n".join(f"  {move}" for move in reversed(steps))
+
+
+def _is_settled(state: ClusterState, operation: OperationRecord, lost: str) -> bool:
+    """A migration has ended, or it says that it waits for the lost host and has to."""
+    if operation.ended:
+        return set(operation.leftovers) <= {lost}
+    vm = state.vms.get(operation.vm)
+    has_to = operation.may_have_left and vm is not None and vm.node == lost
+    return has_to and f"Bring {lost} back" in why_waiting(state, operation)

@@ -76,6 +76,8 @@ class Left(NamedTuple):
     kills: int = 0  # of daemons
     late: int = 0  # words that are decided on long after who said them had given them up
     dark: int = 0  # hosts that lose their power
+    losses: int = 0  # hosts without power that never come back
+    expiries: int = 0  # the leader finds a deadline missed although both ends answer
     lies: int = 0  # a host that runs is said to be off
     recoveries: int = 0  # the VM starts from a copy; with these, it has one on n2 and on n3
 
@@ -83,6 +85,7 @@ class Left(NamedTuple):
     def of(cls, events: int, recoveries: int = 0) -> Left:
         """So many of all kinds."""
         kinds = cls(events, moves=2, orders=2, faults=2, kills=2, late=2, dark=1, lies=1)
+        kinds = kinds._replace(losses=0 if recoveries else 1, expiries=1)
         return kinds._replace(recoveries=recoveries, dark=max(1, recoveries))
 
 
@@ -95,6 +98,7 @@ class World(NamedTuple):
     on their way whose senders have given them up. `excused`: a person said of a host that runs that
     it is off. `cut`: a guest was switched off by what was done to its host, and nobody has to start
     it. `old`: the nodes whose disk was the VM's when that was recovered, until they set it aside.
+    `lost`: the host that never comes back, -1 for none.
     """
 
     log: int
@@ -110,6 +114,7 @@ class World(NamedTuple):
     excused: bool = False
     cut: bool = False
     old: tuple[bool, ...] = (False, False, False)
+    lost: int = -1
 
     def less(self, what: str) -> World | None:
         """The world in which one thing less may happen; None where it may not happen."""
