@@ -21,6 +21,7 @@ from blixard.scheduler.placement import Choice, Objection, choose, nowhere
 from blixard.scheduler.platform import why_not_between, why_not_started
 from blixard.scheduler.vms import seen_power
 from blixard.state.affinity import going_with
+from blixard.state.clock_skew import why_clock_wrong
 from blixard.state.clones import OFF
 from blixard.state.cluster import ClusterState
 from blixard.state.levels import why_not_yet
@@ -208,6 +209,8 @@ def objections(
             f"{there.memory_mib}",
             where,
         )
+    if reason := why_clock_wrong(state, target):
+        yield Objection(reason, where, grave=False)
     yield from (one for one in general if not one.grave)
 
 

@@ -63,6 +63,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     `launches` are by ``IMAGE@NODE``: see :mod:`blixard.state.launches`. `operations` are by id,
     `platforms` by number; these stay. `rooms` and `cordons` are by node, `old_disks` by id.
+    `wrong_clocks` are the nodes that have reported their clock to be wrong.
     `schedules` of backups are by name, their `runs` by the UUID of the VM.
     """
 
@@ -102,6 +103,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     placement_rules: PlacementRules = PlacementRules()
     rooms: HashTrieMap[str, RoomRecord] = HashTrieMap()
     cordons: HashTrieMap[str, CordonRecord] = HashTrieMap()
+    wrong_clocks: HashTrieSet[str] = HashTrieSet()
     old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
     schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
     runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()

@@ -71,6 +71,7 @@ class Snapshot(Value, frozen=True):
     placement_rules: PlacementRules | UnsetType = UNSET
     rooms: list[RoomRecord] | UnsetType = UNSET
     cordons: list[CordonRecord] | UnsetType = UNSET
+    wrong_clocks: list[str] | UnsetType = UNSET
     old_disks: list[OldDiskRecord] | UnsetType = UNSET
     schedules: list[ScheduleRecord] | UnsetType = UNSET
     runs: list[RunRecord] | UnsetType = UNSET
@@ -132,6 +133,7 @@ def pieces(state: ClusterState) -> Iterator[bytes]:
             ),
             rooms=sorted(state.rooms.values(), key=lambda one: one.node) or UNSET,
             cordons=sorted(state.cordons.values(), key=lambda one: one.node) or UNSET,
+            wrong_clocks=sorted(state.wrong_clocks) or UNSET,
             old_disks=sorted(state.old_disks.values(), key=lambda one: one.id) or UNSET,
             schedules=sorted(state.schedules.values(), key=lambda one: one.name) or UNSET,
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
@@ -211,6 +213,7 @@ def decode(data: bytes) -> ClusterState:
         placement_rules=snapshot.placement_rules or PlacementRules(),
         rooms=HashTrieMap({one.node: one for one in snapshot.rooms or ()}),
         cordons=HashTrieMap({one.node: one for one in snapshot.cordons or ()}),
+        wrong_clocks=HashTrieSet(snapshot.wrong_clocks or ()),
         old_disks=HashTrieMap({one.id: one for one in snapshot.old_disks or ()}),
         schedules=HashTrieMap({one.name: one for one in snapshot.schedules or ()}),
         runs=schedules.indexed(snapshot.runs or ()),

@@ -97,6 +97,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Ste
     state = replace(
         state, cordons=state.cordons.discard(body.name), rooms=state.rooms.discard(body.name)
     )
+    state = replace(state, wrong_clocks=state.wrong_clocks.discard(body.name))
     if member is not None:
         removed = state.removed_members.insert(member.id)
         members = state.members.remove(member.name)

@@ -1,0 +1,31 @@
+"""Nodes whose clock is wrong. A guest that migrates to such a node would get the wrong time."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+
+
+def report(
+    state: ClusterState, command: c.Command, body: c.ReportClock
+) -> tuple[ClusterState, str]:
+    """Record whether the clock of the proposing node differs from that of most voters."""
+    node, known = command.proposer, state.wrong_clocks
+    if node not in state.nodes:
+        raise Refused(Code.NOT_FOUND, f"there is no node {node}", field="node")
+    nodes = known.insert(node) if body.wrong else known.discard(node)
+    return replace(state, wrong_clocks=nodes), node
+
+
+def why_clock_wrong(state: ClusterState, node: str) -> str:
+    """That a node's clock is wrong, and the remedy; '' if it is not known to be."""
+    if node not in state.wrong_clocks:
+        return ""
+    return (
+        f"the clock of node {node} is wrong (see blixard cluster status): correct it there with "
+        "timedatectl set-ntp true or chronyc makestep"
+    )
