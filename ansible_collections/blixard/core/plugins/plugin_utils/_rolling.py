@@ -9,6 +9,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size
 
 MOVES = ("live", "offline", "restart")
+LEFT_HALF_WAY = "an earlier run has left it half-way"
 
 
 def turns(works, seen, at_once=1, without_majority=False):
@@ -72,7 +73,7 @@ def _reasons(work):
         count = len(work["packages"])
         reasons.append("{0} package{1} to upgrade".format(count, "" if count == 1 else "s"))
     if work["left"]:
-        reasons.append("an earlier run has left it half-way")
+        reasons.append(LEFT_HALF_WAY)
     text = ", ".join(reasons) or "the operator's tasks"
     return text if work["why"] else text + "; it is emptied if that makes a reboot necessary"
 
@@ -146,9 +147,9 @@ def table(outcomes):
                 one["result"],
                 str(len(one.get("packages", ())) or "-"),
                 _moves(one.get("drain")),
-                duration(one["reboot_seconds"]) if one.get("rebooted") else "-",
+                _reboot(one),
                 _moves(one.get("return")),
-                ", ".join(one.get("why", ())) or "-",
+                ", ".join(one.get("why", ())) or (LEFT_HALF_WAY if one.get("resumed") else "-"),
             )
         )
         texts = [one["message"], *one.get("notes", ())]
@@ -156,7 +157,22 @@ def table(outcomes):
     widths = [max(len(row[at]) for row in rows) for at in range(len(rows[0]))]
     lines = ["  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip() for row in rows]
     rebooted = sum(bool(one.get("rebooted")) for one in outcomes)
-    return "\n".join(["{0} of {1} hosts rebooted".format(rebooted, len(outcomes)), *lines, *below])
+    summary = "{0} of {1} hosts rebooted".format(rebooted, len(outcomes))
+    finished = sum(map(_only_finished, outcomes))
+    if finished:
+        summary += ", and {0} finished for an earlier run".format(finished)
+    return "\n".join([summary, *lines, *below])
+
+
+def _only_finished(outcome):
+    """Whether this run only returned a host to the cluster that an earlier run had drained."""
+    return bool(outcome.get("resumed")) and outcome["result"] == "done" and not outcome.get("rebooted")
+
+
+def _reboot(outcome):
+    if outcome.get("rebooted"):
+        return duration(outcome["reboot_seconds"])
+    return "no longer due" if _only_finished(outcome) else "-"
 
 
 def _moves(operation):

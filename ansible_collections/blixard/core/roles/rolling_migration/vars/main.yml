@@ -129,6 +129,7 @@ blixard_became:
   packages: "{{ blixard_due if blixard_upgraded | default({}) is changed else [] }}"
   drain: "{{ blixard_drained.operation | default(none) }}"
   rebooted: "{{ blixard_rebooted.rebooted | default(false) }}"
+  resumed: "{{ blixard_work.left }}"
   reboot_seconds: "{{ blixard_rebooted.elapsed | default(0) }}"
   return: "{{ blixard_returned.operation | default(none) }}"
   notes: "{{ blixard_returned.warnings | default([]) }}"

@@ -113,6 +113,15 @@ def test_a_table_has_a_line_for_each_host():
     ]
 
 
+def test_the_table_counts_a_host_that_an_earlier_run_has_rebooted():
+    outcome = {"host": "node1", "result": "done", "resumed": True, "rebooted": False, "message": ""}
+    assert table([outcome]).splitlines() == [
+        "0 of 1 hosts rebooted, and 1 finished for an earlier run",
+        "HOST   RESULT  PACKAGES  VMS AWAY  REBOOT         VMS BACK  WHY",
+        "node1  done    -         -         no longer due  -         an earlier run has left it half-way",
+    ]
+
+
 @pytest.mark.parametrize(
     ("seconds", "words"), [(0, "0 s"), (119, "119 s"), (150, "2 min"), (12000, "3 h 20 min")]
 )
