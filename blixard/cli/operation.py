@@ -100,6 +100,8 @@ async def cancel(
     Of one with several VMs nothing new begins; a node that was being drained takes VMs again.
     """
     one = await session.client.cancel_operation(await _id(session, which))
+    if one.waits_for:
+        session.note(step_line(one))
     if wait:
         with waiting(f"cancelling {one.id}", quiet=session.settings.quiet):
             one = await session.client.wait_operation(one.id, timeout_seconds=limit(patience))

@@ -62,6 +62,7 @@ def operation_details(one: Operation) -> str:
             ("how", "" if is_plan(one) else _WAYS[one.way]),
             ("part of", one.part_of),
             ("state", state(one)),
+            ("waits for", one.waits_for),
             ("message", one.message),
             *(("note", note) for note in one.notes),
             ("copied", amount(one)),
@@ -108,7 +109,7 @@ def _line(one: Operation) -> str:
         rate(one),
         f"{roughly(one.seconds_left)} left" if one.seconds_left else "",
     ]
-    step = state(one) if one.cancelling else one.message or one.state.value
+    step = state(one) if one.cancelling and not one.waits_for else one.message or one.state.value
     told = ", ".join(filter(None, (step, *parts)))
     return f"{one.name} → {one.target}  {bar_of(percent)} {percent:3} %  {told}"
 

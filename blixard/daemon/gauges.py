@@ -42,6 +42,8 @@ def update_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, 
     metrics.cluster.split_brains.set(len(split_brains.unresolved(state)))
     damaged = {one.sha256 for one in state.images.values() if here in one.damaged_on}
     metrics.images_damaged.set(len(damaged))
+    overdue = (op for op in state.operations.values() if op.overdue and not op.ended)
+    metrics.migrations.overdue.set(sum(1 for _ in overdue))
     metrics.migrations.over(
         one
         for one in state.operations.values()

@@ -212,7 +212,8 @@ class Operation(Value, frozen=True):
     """An operation as callers see it. `seconds_left` is a guess; 0 where there is none.
 
     `steps` are those of an operation with several VMs; `part_of` is the id of the one that this
-    one belongs to.
+    one belongs to. `waits_for` is the node without which a migration can neither continue nor end;
+    `message` then names the remedy.
     """
 
     id: str = ""
@@ -233,3 +234,4 @@ class Operation(Value, frozen=True):
     tenant: str = ""
     steps: tuple[OperationStep, ...] = ()
     part_of: str = ""
+    waits_for: str = ""

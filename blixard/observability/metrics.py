@@ -285,6 +285,11 @@ class MigrationMetrics:
             ("result",),
             registry=registry,
         )
+        self.overdue = Gauge(
+            "blixard_migrations_overdue",
+            "Migrations in the cluster that have missed a deadline and wait for a node.",
+            registry=registry,
+        )
         self.seconds = Histogram(
             "blixard_migration_seconds",
             "Time from the order to move a VM until it was there.",

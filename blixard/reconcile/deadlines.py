@@ -132,15 +132,21 @@ def expiry(
     )
 
 
+def awaited_node(state: ClusterState, migration: OperationRecord) -> str:
+    """The node without which a migration can neither continue nor end; '' if there is none."""
+    if migration.ended or not migration.may_have_left:
+        return ""
+    node = migration.target if migration.state is _S.COMPLETING else migration.source
+    return node if migration.overdue or why_unknown(state, node) else ""
+
+
 def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
     """Which node holds a migration up, and what an operator can do; '' if none does."""
     if migration.ended:
         return ""
-    silent = _why_silent(state, migration)
-    if not migration.may_have_left:
-        return silent
+    if not (node := awaited_node(state, migration)):
+        return _why_silent(state, migration)
     completing = migration.state is _S.COMPLETING
-    node = migration.target if completing else migration.source
     vm = state.vms.get(migration.vm)
     name = migration.name if vm is None else vm.name
     if unanswered := why_unknown(state, node):
@@ -151,9 +157,10 @@ def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
         else:
             waits = f"waits for {node}, the only node that knows where the guest is"
         remedy = _if_host_is_lost(state, migration, node, name)
-        return f"{waits}: {unanswered}. Bring {node} back. If its host is off, run: {remedy}"
-    if migration.overdue is UNSET:
-        return silent
+        return (
+            f"{waits}: {unanswered}. Bring {node} back. Only if its host is off and will not "
+            f"return, run: {remedy}"
+        )
     task = "resume the VM" if completing else "abort the migration"
     last = f" (last report: {migration.message})" if migration.message else ""
     return (

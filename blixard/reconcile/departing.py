@@ -26,7 +26,7 @@ from blixard.reconcile.migration_ports import MigrationPorts, Offer, decode
 from blixard.reconcile.migrations import end_state, is_forced_off, why_stay
 from blixard.reconcile.shutting_down import shut_down
 from blixard.vm.backend import DomainState
-from blixard.vm.migrating import UNRESPONSIVE, Pace, Sent, Stage
+from blixard.vm.migrating import Pace, Sent, Stage
 from blixard.vm.serial import uninterrupted
 from blixard.vm.tunnels import Tunnel
 
@@ -131,8 +131,8 @@ class Departure:
         uuid = self._vm.uuid
         try:
             return await self._ports.guests.recall(uuid)
-        except BlixardError as error:
-            if error.field != UNRESPONSIVE or not is_forced_off(self._newest_vm()):
+        except BlixardError:
+            if not is_forced_off(self._newest_vm()):
                 raise
         await self._ports.vms.backend.destroy(uuid)
         return await self._ports.guests.recall(uuid)

@@ -15,7 +15,7 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
-from blixard.reconcile.deadlines import why_waiting
+from blixard.reconcile.deadlines import awaited_node, why_waiting
 from blixard.scheduler import move_time
 from blixard.state.cluster import ClusterState
 
@@ -24,8 +24,9 @@ def view(record: OperationRecord, state: ClusterState) -> Operation:
     """An operation; one with several VMs has what is known of their moves."""
     one = _view(record)
     if record.plan is UNSET:
-        waiting = why_waiting(state, record)
-        return replace(one, message=waiting, seconds_left=0) if waiting else one
+        if not (waiting := why_waiting(state, record)):
+            return one
+        return replace(one, message=waiting, seconds_left=0, waits_for=awaited_node(state, record))
     steps = tuple(_step(step, state) for step in record.plan.steps)
     progress, left = _together(record.plan.steps, steps, state), 0
     if not record.ended and (missing := progress.bytes_total - progress.bytes_done) > 0:

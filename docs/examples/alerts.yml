@@ -91,6 +91,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A VM could not be moved from {{ $labels.instance }}"
+      - alert: BlixardMigrationOverdue
+        expr: max(blixard_migrations_overdue) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A migration waits for a node: blixard operation list --running names the remedy"
       - alert: BlixardDefect
         expr: >
           increase(blixard_requests_total{code="internal"}[15m]) > 0

@@ -9,6 +9,7 @@ import pty
 import signal
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.cli.operation_views import picture
 from blixard.model.errors import BlixardError, Code
@@ -223,3 +224,11 @@ async def test_a_stream_that_breaks_is_taken_up_again(run: Run, cluster: MemoryC
     cluster.operations.held = once
     assert (await run(*MOVE)).out == MOVED
     assert cluster.names() == ["MigrateVm", "FollowOperation", "FollowOperation"]
+
+
+async def test_cancel_says_which_node_it_waits_for(run: Run, cluster: MemoryCluster) -> None:
+    await run(*MOVE, "--no-wait")
+    found = cluster.operations.found
+    found["0000000a"] = replace(found["0000000a"], waits_for="demo1", message="waits for demo1")
+    ran = await run("operation", "cancel", "0000000a")
+    assert "to be cancelled (waits for demo1)" in ran.err

@@ -123,6 +123,16 @@ tests:
       - {alertname: BlixardMoveFailed, eval_time: 50m}
   - interval: 1m
     input_series:
+      - {series: 'blixard_migrations_overdue{instance="n1"}', values: 0 1 0 1x10}
+    alert_rule_test:
+      - {alertname: BlixardMigrationOverdue, eval_time: 4m}
+      - alertname: BlixardMigrationOverdue
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "A migration waits for a node: blixard operation list --running names the remedy"}
+  - interval: 1m
+    input_series:
       - {series: 'blixard_requests_total{instance="n1", method="StopVm", code="internal"}', values: 1x20 2x40}
       - {series: 'blixard_requests_total{instance="n1", method="StopVm", code="ok"}', values: 0+1x60}
     alert_rule_test:

@@ -72,6 +72,15 @@ def test_each_move_is_counted_once_by_the_node_that_has_the_vm() -> None:
     assert seen["n1"][key("blixard_migrations_total", result="failed")] == 1
 
 
+def test_overdue_migrations_are_counted_until_they_end() -> None:
+    metrics = Metrics(version="1", node="n1")
+    for reached, count in ((OperationState.SWITCHING, 1), (OperationState.FAILED, 0)):
+        overdue = operation("1", "x", state=reached, overdue="too slow")
+        state = ClusterState(operations=HashTrieMap({"1": overdue, "2": operation("2", "y")}))
+        update_gauges(metrics, state, applied_index=1, here="n1")
+        assert scraped(metrics)[key("blixard_migrations_overdue")] == count
+
+
 def test_what_transports_carried_is_exposed_and_read_back() -> None:
     metrics = Metrics(version="1", node="n")
     for transport in ("grpc", "iroh"):

@@ -123,6 +123,7 @@ def test_a_migration_that_cannot_end_safely_says_what_to_do(
     state = after(state, FOR_EVER)
     assert not migration(state).ended
     assert f"waits for {node}" in shown(state)
+    assert view(migration(state), state).waits_for == node
     assert remedy in shown(state)
 
 

@@ -140,6 +140,10 @@ operations:
       description: Id of the operation that this one belongs to.
       type: str
       sample: 5f0c91a9
+    waits_for:
+      description: Node without which a migration can neither continue nor end; usually empty. The message names the remedy.
+      type: str
+      sample: node1
 msg:
   description: One line for people.
   returned: always
