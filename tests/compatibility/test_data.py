@@ -50,6 +50,11 @@ def test_everything_is_there_and_goes_on(daemons: Daemons, release: Release) -> 
         seen["policies"] = [one for one in seen["policies"] if not one["built_in"]]
         # This entry is no record either: it says that a node which is down was not asked.
         seen["audit"] = [event for event in seen["audit"] if event["method"] != "unread"]
+        for vm in seen["vms"]:  # the lag of a replica follows the clock; test_data_0_10 uses it
+            protection = vm["status"].get("protection") or {}
+            for part in (protection, *protection.get("copies", ())):
+                for key in ("age_seconds", "late", "message"):
+                    part.pop(key, None)
     assert list(differences(before, after)) == []
 
     token = (kept.data_dir / "token").read_text()
