@@ -28,6 +28,9 @@ PROGRESS_SECONDS: Mapping[OperationState, float] = {
     _S.COMPLETING: 60.0,
 }
 """How long a migration may stay in each state without progress."""
+SCANNED_MIB_PER_SECOND = 8192
+"""QEMU reports no progress while it scans a disk's tables and zeroes the new disk. That takes time
+in proportion to the virtual size, so a live transfer gets a second more for this much of it."""
 OFFLINE_SECONDS = 600.0
 """The same for the transfer of an offline migration, which ends with a sync of whole disks."""
 SILENT_SECONDS = 10.0
@@ -119,7 +122,7 @@ def expiry(
         reason = cancelled
     elif silent and elapsed.obstacle >= SILENT_SECONDS:
         reason = silent
-    elif elapsed.progress >= (limit := _limit(migration, stop_timeout_seconds)):
+    elif elapsed.progress >= (limit := _limit(state, migration, stop_timeout_seconds)):
         reason = _why_stalled(migration, limit)
     else:
         return None
@@ -186,11 +189,21 @@ def _why_silent(state: ClusterState, migration: OperationRecord) -> str:
     return why_unknown(state, migration.target) or source
 
 
-def _limit(migration: OperationRecord, stop_timeout_seconds: int) -> float:
-    sends_files = migration.state is _S.TRANSFERRING and migration.way is not MigrationWay.LIVE
-    if not (sends_files and migration.may_have_left):
-        return PROGRESS_SECONDS[migration.state]
+def _limit(state: ClusterState, migration: OperationRecord, stop_timeout_seconds: int) -> float:
+    seconds = PROGRESS_SECONDS[migration.state]
+    if not (migration.state is _S.TRANSFERRING and migration.may_have_left):
+        return seconds
+    if migration.way is MigrationWay.LIVE:
+        return seconds + _disks_mib(state, migration) // SCANNED_MIB_PER_SECOND
     return OFFLINE_SECONDS + (stop_timeout_seconds if migration.way is MigrationWay.RESTART else 0)
+
+
+def _disks_mib(state: ClusterState, migration: OperationRecord) -> int:
+    vm = state.vms.get(migration.vm)
+    if vm is None:
+        return 0
+    volumes = (state.volumes[disk.volume] for disk in vm.spec.disks)
+    return vm.disk_bytes // 2**20 + sum(volume.size_mib for volume in volumes)
 
 
 def _why_stalled(migration: OperationRecord, limit: float) -> str:

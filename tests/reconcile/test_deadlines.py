@@ -88,6 +88,13 @@ def test_a_stalled_migration_ends_or_names_the_node_it_waits_for(
     assert after(state, FOR_EVER) is state, "the leader says so once"
 
 
+def test_qemu_gets_time_to_scan_large_disks() -> None:
+    state = migrating("sending")
+    state = vm_table.put(state, replace(state.vms["a"], disk_bytes=8 * 2**40))
+    assert after(state, Elapsed(120 + 1023, 0)) is state
+    assert migration(after(state, Elapsed(120 + 1024, 0))).overdue
+
+
 def test_a_guest_that_is_shut_down_first_gets_that_time_too() -> None:
     state = migrating("sending", MigrationWay.RESTART)
     assert after(state, Elapsed(deadlines.OFFLINE_SECONDS + 59, 0)) is state
