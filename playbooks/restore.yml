@@ -35,7 +35,7 @@
 
     - name: Choose the backup
       ansible.builtin.set_fact:
-        restored_id: "{{ restore_backup or found.backups[-1].id }}"
+        restored_id: "{{ restore_backup or found.default_backup }}"
 
     - name: Look for a VM that it replaces
       blixard.core.blixard_vm_info:
@@ -45,6 +45,13 @@
     - name: Make way for it
       when: restore_replace | bool and there.vms | length > 0
       block:
+        - name: Leave it running if the backups are those of another VM or cluster
+          ansible.builtin.fail:
+            msg: >-
+              This cluster has no backup of the VM that is now called {{ restore_vm }}. To use one of
+              {{ found.backups[-5:] | map(attribute='id') | join(', ') }}, set restore_backup.
+          when: not restored_id
+
         - name: Leave it running if its snapshots stand in the way
           ansible.builtin.fail:
             msg: "{{ restored_name }} has snapshots, which would go with its disks. Delete them first."
@@ -66,7 +73,7 @@
     - name: Restore it
       blixard.core.blixard_backup:
         name: "{{ restore_vm }}"
-        backup: "{{ restored_id }}"
+        backup: "{{ [restored_id] | select | list }}"
         store: "{{ restore_store }}"
         node: "{{ restore_node }}"
         state: restored

@@ -40,7 +40,12 @@ QUIET_HELP = "Write no messages; lists show names alone."
 
 
 def command(
-    app: typer.Typer, name: str, *, asks: str = "", asks_with: str = ""
+    app: typer.Typer,
+    name: str,
+    *,
+    asks: str = "",
+    asks_with: str = "",
+    resolves: Callable[[Session, dict[str, Any]], Awaitable[None]] | None = None,
 ) -> Callable[
     [Callable[Concatenate[Session, P], Awaitable[None]]],
     Callable[Concatenate[Session, P], Awaitable[None]],
@@ -48,8 +53,9 @@ def command(
     """Register a coroutine function as a command. Its first parameter is its Session.
 
     :param asks: the question to ask first, with the command's arguments in braces; the command
-        then takes --yes.
+        then takes --yes. A dry run asks nothing.
     :param asks_with: the flag with which alone it asks.
+    :param resolves: fills in the arguments that only the cluster knows, before the question.
     """
 
     def register(
@@ -59,14 +65,16 @@ def command(
         def run(ctx: typer.Context, **given: Any) -> None:
             shared = {field.name: given.pop(field.name) for field in fields(Settings)}
             general = ctx.find_root().obj
-            if asks:
-                yes = given.pop("yes") or not given.get(asks_with, True)
-                yes = yes or given.get("dry_run", False)
-                confirm(_question(asks, given), yes=yes)
             settings = Settings(**shared).over(general)
+            arguments = pairs.with_labels(given)
+            if asks:
+                yes = arguments.pop("yes") or not given.get(asks_with, True) or given.get("dry_run")
+                if resolves is not None and not yes:
+                    perform(settings, resolves, {"arguments": arguments})
+                confirm(_question(asks, arguments), yes=bool(yes))
             for warning in () if settings.quiet else pairs.warnings(given):
                 sys.stderr.write(f"blixard: warning: {warning}\n")
-            perform(settings, body, pairs.with_labels(given))
+            perform(settings, body, arguments)
 
         run.__signature__ = _signature(body, asks=bool(asks))  # type: ignore[attr-defined]
         app.command(name)(run)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Annotated, Any
 
 import typer
@@ -23,7 +23,7 @@ from blixard.cli.views import moment, vm_details, vm_line
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_bytes
-from blixard.model.vm import Power, WaitCondition
+from blixard.model.vm import Power, Vm, WaitCondition
 from blixard.model.vm_backup import VmBackup, VmBackupStore
 
 
@@ -131,7 +131,12 @@ async def list_(
     Example: blixard vm backup list web1
     """
     found = await session.client.vm_backups(name, store=store, node=node, tenant=tenant)
-    session.show_list(found, [one.id for one in found], lambda: _table(found))
+    cluster_id, vms = "", list[Vm]()
+    if found and session.plain and not session.settings.quiet:
+        with suppress(BlixardError):  # the VM may be gone, and a policy may deny either call
+            cluster_id = (await session.client.status()).cluster_id
+            vms += [await session.client.vm(name)] if name else await session.client.list_vms()
+    session.show_list(found, [one.id for one in found], lambda: _table(found, vms, cluster_id))
 
 
 @command(app, "verify")
@@ -198,11 +203,28 @@ async def prune(session: Session, store: Store = "", node: AskedNode = "") -> No
     session.result(reply, _freed(reply))
 
 
+async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
+    """Have a dry run select the backup, so that the restore uses the backup that was confirmed."""
+    arguments["new_name"] = arguments["new_name"] or arguments["name"]
+    if arguments["backup"]:
+        return
+    options = ("store", "node", "new_name", "keep_identity", "without_user_data", "tenant")
+    _, arguments["backup"] = await _restored(
+        session,
+        arguments["name"],
+        replace=True,
+        networks=arguments["network"] or (),
+        dry_run=True,
+        **{option: arguments[option] for option in options},
+    )
+
+
 @command(
     app,
     "restore",
-    asks="Replace the disks of the VM with those of a backup of {name} for good",
+    asks="Replace the disks of VM {new_name} with those of backup {backup} of {name} for good",
     asks_with="replace",
+    resolves=_resolve_backup,
 )
 async def restore(
     session: Session,
@@ -255,36 +277,46 @@ async def restore(
 
     Example: blixard vm backup restore web1 --name web1-yesterday
     """
-    try:
-        with transferring(name, quiet=session.settings.quiet) as report:
-            vm = await session.client.restore_vm(
-                name,
-                backup=backup,
-                store=store,
-                node=node,
-                new_name=new_name,
-                replace=replace,
-                host_is_off=host_is_off,
-                from_node=from_node,
-                keep_identity=keep_identity,
-                without_user_data=without_user_data,
-                networks=network or (),
-                power=Power.RUNNING if start else Power.STOPPED,
-                tenant=tenant,
-                dry_run=dry_run,
-                progress=report,
-            )
-    except BlixardError as error:
-        if hint := _restore_hint(error, new_name or name):
-            raise Failed(error, hint) from error
-        raise
+    vm, used = await _restored(
+        session,
+        name,
+        backup=backup,
+        store=store,
+        node=node,
+        new_name=new_name,
+        replace=replace,
+        host_is_off=host_is_off,
+        from_node=from_node,
+        keep_identity=keep_identity,
+        without_user_data=without_user_data,
+        networks=network or (),
+        power=Power.RUNNING if start else Power.STOPPED,
+        tenant=tenant,
+        dry_run=dry_run,
+    )
     session.vm = vm.spec.name
     if dry_run:
-        session.show(vm, lambda: f"{session.vm} would be restored:\n{vm_details(vm, made=False)}")
+        heading = f"{session.vm} would be restored from backup {used}"
+        session.show(vm, lambda: f"{heading}:\n{vm_details(vm, made=False)}")
         return
     goal = WaitCondition.RUNNING if start else WaitCondition.DEFINED
     vm = await settled(session, vm, goal, wait, patience)
-    session.result(vm, vm_line(vm))
+    session.result(vm, f"{session.vm} is restored from backup {used}", vm_line(vm))
+
+
+async def _restored(session: Session, name: str, **options: Any) -> tuple[Vm, str]:
+    """Call RestoreVm; returns the VM and the ID of the backup that was used."""
+    used: list[str] = []
+    try:
+        with transferring(name, quiet=session.settings.quiet) as report:
+            vm = await session.client.restore_vm(
+                name, progress=report, on_backup=used.append, **options
+            )
+    except BlixardError as error:
+        if hint := _restore_hint(error, options["new_name"] or name):
+            raise Failed(error, hint) from error
+        raise
+    return vm, used[-1]
 
 
 @command(app, "stores")
@@ -361,7 +393,12 @@ def _freed(reply: r.DeleteVmBackupsReply) -> str:
     return f"{format_bytes(reply.freed_bytes)} freed{later if reply.waiting_bytes else ''}"
 
 
-def _table(backups: Sequence[VmBackup]) -> str:
+def _table(backups: Sequence[VmBackup], vms: Sequence[Vm], cluster_id: str) -> str:
+    """The UUID is shown if a name was reused, and the cluster if another one took a backup."""
+    identities = {(backup.name, backup.uuid) for backup in backups}
+    identities |= {(vm.spec.name, vm.uuid) for vm in vms}
+    reused = len(identities) > len({name for name, _ in identities})
+    shared = len({cluster_id, *(backup.cluster_id for backup in backups)} - {""}) > 1
     rows = [
         (
             one.id,
@@ -372,8 +409,11 @@ def _table(backups: Sequence[VmBackup]) -> str:
             "yes" if one.quiesced else "no",
             one.schedule,
             one.damage or "",
+            *[one.uuid] * reused,
+            *["this" if one.cluster_id == cluster_id else one.cluster_id] * shared,
         )
         for one in backups
     ]
     headers = ("ID", "VM", "TAKEN", "DISKS", "WRITTEN", "QUIESCED", "SCHEDULE", "DAMAGE")
-    return owned(headers, rows, (one.tenant for one in backups))
+    origin = (*["UUID"] * reused, *["CLUSTER"] * shared)
+    return owned((*headers, *origin), rows, (one.tenant for one in backups))

@@ -183,6 +183,22 @@ class PolicySet:
         self._set = cedarpy.PolicySet.from_json_str(json.dumps(whole))
         self._judge = cedarpy.is_authorized
         self.decide = lru_cache(maxsize=DECISIONS_MAX)(self._decide)
+        self._permitted = [
+            parsed["action"]
+            for key, parsed in policies.items()
+            if key.startswith("own/") and parsed["effect"] == "permit"
+        ]
+
+    def may_permit(self, action: str, permission: str) -> bool:
+        """Whether the action scope of any of the operator's permits covers a method."""
+        return any(
+            scope["op"] == "All"
+            or any(
+                entity["id"] in {action, permission}
+                for entity in ([scope["entity"]] if "entity" in scope else scope["entities"])
+            )
+            for scope in self._permitted
+        )
 
     def _decide(
         self,

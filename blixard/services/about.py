@@ -11,9 +11,11 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.operation import OperationRecord
 from blixard.model.record import ImageRecord, VmRecord
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import VmSpec
+from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.disks import find_image
 from blixard.schema.methods import Effect
@@ -31,6 +33,8 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
 
     :param state: as the caller sees it.
     """
+    if call.backups:
+        return tuple(dict.fromkeys(_backup(state, backup) for backup in call.backups))
     if (node := _node(call, state)) is not None:
         return (replace(CLUSTER, node=node),)
     if call.method.service == "BackupScheduleService":
@@ -40,6 +44,8 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
         return _CLUSTER
     kind, name, record = find(state, call.request)
     asked = getattr(call.request, "tenant", "")
+    if record is None and (operation := _named_operation(call, state)) is not None:
+        asked = operation.owner  # its VM is gone
     volumes = _attached(state, call.request, record)
     if record is None and (source := _source(state, call.request)) is not None:
         labels = _labels(call.request) or labels_of(source.spec.labels)
@@ -65,10 +71,61 @@ def _node(call: Call, state: ClusterState) -> str | None:
     request: Any = call.request
     if isinstance(request, _ABOUT_NODES):
         return request.name
+    operation = _named_operation(call, state)
+    if operation is None or operation.plan is UNSET:
+        return None
+    return operation.source or operation.target
+
+
+def _named_operation(call: Call, state: ClusterState) -> OperationRecord | None:
     if call.method.service != "OperationService":
         return None
-    one = state.operations.get(getattr(request, "id", ""))
-    return None if one is None or one.plan is UNSET else one.source or one.target
+    return state.operations.get(getattr(call.request, "id", ""))
+
+
+def awaits_backups(call: Call, state: ClusterState) -> bool:
+    """Whether the call's resource is unknown until its handler has read the backup store.
+
+    That is so if the request gives backup IDs, or a name that no VM has now.
+    """
+    request: Any = call.request
+    if call.backups is not None or not isinstance(request, _ABOUT_BACKUPS):
+        return False
+    tenants = call.principal.tenants
+    if tenants and getattr(request, "tenant", "") not in {"", *tenants}:
+        return False  # denied whatever the store holds
+    ids = getattr(request, "backups", ()) or getattr(request, "backup", "")
+    return bool(ids) or (bool(request.name) and state.vm(request.name) is None)
+
+
+def of_backup(backup: VmBackup) -> Resource:
+    """The VM as it was when the backup was taken, as policies see it."""
+    return Resource("vm", backup.name, backup.tenant, backup.node, labels_of(backup.labels))
+
+
+def current_vm(state: ClusterState, uuid: str) -> VmRecord | None:
+    """The VM with a UUID, unless it is gone or belongs to a tenant that the caller cannot see."""
+    vm = state.vms.get(uuid)
+    return None if vm is None else state.vm(vm.name)
+
+
+def _backup(state: ClusterState, backup: VmBackup) -> Resource:
+    """A call on a backup needs a permit for the VM as it is now, if the VM still exists."""
+    vm = current_vm(state, backup.uuid)
+    return of_backup(backup) if vm is None else of(vm)
+
+
+def resolved(call: Call, state: ClusterState) -> Resource | None:
+    """The existing resource that the audit log names for a call, however the request names it."""
+    if call.backups:
+        backup = call.backups[0]
+        found = _backup(state, backup)
+        return found if backup.tenant in {"", found.tenant} else of_backup(backup)
+    if call.method.service == "BackupScheduleService":
+        schedule = _schedule(call, state)
+        return replace(schedule, kind="schedule") if schedule.name in state.schedules else None
+    record = named(call, state).get(THING)
+    return None if record is None else of(record)
 
 
 def _schedule(call: Call, state: ClusterState) -> Resource:
@@ -252,6 +309,12 @@ _IMAGE_LISTS = (
     r.ListVmImageCopiesRequest,
     r.ListImageTransfersRequest,
     r.WatchImageTransfersRequest,
+)
+_ABOUT_BACKUPS = (
+    r.ListVmBackupsRequest,
+    r.VerifyVmBackupsRequest,
+    r.DeleteVmBackupsRequest,
+    r.RestoreVmRequest,
 )
 _ABOUT_NODES = (
     r.CordonNodeRequest,

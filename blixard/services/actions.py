@@ -22,10 +22,10 @@ from blixard.model.record import VmRecord
 from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_fields import differing
-from blixard.model.vm_recovery import RecoverVm
+from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
 from blixard.scheduler.vms import seen_power
 from blixard.security.policy import CLUSTER, Resource
-from blixard.services.about import of
+from blixard.services.about import current_vm, of
 from blixard.state import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.handover import images_with
@@ -280,6 +280,15 @@ def _recover(state: ClusterState, body: RecoverVm, called: str) -> Iterator[Acti
         yield Action("VmService/StartVm", there, implied=True)
 
 
+def _delete_old_disk(state: ClusterState, body: DeleteOldDisk, called: str) -> Iterator[Action]:
+    """The request has only an ID, but a forbid on the VM also protects the VM's old disks."""
+    if (disk := state.old_disks.get(body.id)) is None:
+        return
+    vm = current_vm(state, disk.vm)
+    resource = Resource("vm", disk.name, disk.owner, disk.node) if vm is None else of(vm)
+    yield Action(called, resource, implied=True)
+
+
 def _begin_plan(state: ClusterState, body: c.BeginPlan, called: str) -> Iterator[Action]:
     """Each VM's move is judged as if it were ordered by itself."""
     for step in () if body.operation.plan is UNSET else body.operation.plan.steps:
@@ -323,6 +332,7 @@ _ROWS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Iterable[Action]
     c.BeginMigration: _migrate,
     c.BeginPlan: _begin_plan,
     RecoverVm: _recover,
+    DeleteOldDisk: _delete_old_disk,
     c.RevertVm: _revert_vm,
     c.CreateVolume: _create_volume,
     c.ChangeVolume: _volume("VolumeService/ResizeVolume"),

@@ -21,7 +21,7 @@ from blixard.model.volume import VolumeRecord
 from blixard.schema.methods import BY_KEY, Effect, Where
 from blixard.security.audit.chain import Broken
 from blixard.security.audit.trail import Trail
-from blixard.services.about import THING, key_of, named
+from blixard.services.about import THING, key_of, named, resolved
 from blixard.services.audit_search import OneVm, matches, renames, shown
 from blixard.services.call import Call
 from blixard.services.core import Core, Request
@@ -101,15 +101,18 @@ def _reading(step: Callable[[], T]) -> T:
 
 
 def record_denied(core: Core, call: Call, error: BlixardError) -> None:
-    """A caller lacked the right to a method that changes something, or asked for another tenant's
-    things.
+    """A caller lacked the right to a method that changes something, asked for another tenant's
+    things, or was denied a read of an existing resource in a cluster with policies.
     """
+    found = resolved(call, core.state)
+    resource = _resource(call) if found is None else f"{found.kind}/{found.name}"
+    tenant = "" if found is None else found.tenant
     if call.method.effect is not Effect.READ:
-        record = named(call, core.state).get(THING)
-        tenant = "" if record is None else record.owner
-        core.audit.denied(_denied(core, call, _resource(call), tenant, error.code))
+        core.audit.denied(_denied(core, call, resource, tenant, error.code))
     elif wanted := _other_tenant(call):
         core.audit.looked(_denied(core, call, _resource(call), wanted, error.code))
+    elif call.backups or (found is not None and core.state.policies):
+        core.audit.looked(_denied(core, call, resource, tenant, error.code))
 
 
 def record_alone(core: Core, call: Call, vm: VmRecord) -> None:

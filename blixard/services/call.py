@@ -8,6 +8,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from blixard.model.base import Value
+from blixard.model.vm_backup import VmBackup
 from blixard.schema.methods import Method
 from blixard.security.principal import Principal
 
@@ -21,7 +22,8 @@ class Call(Struct, frozen=True, kw_only=True):
     caller has no more to say; it is None for the other kinds. `asked` is the node that was asked
     and had this one carry the call out; empty where the caller asked this one. `address` is the
     caller's IP address; empty on a Unix socket. `accepted` is told when a stream has been admitted,
-    perhaps more than once.
+    perhaps more than once. `backups` are those that the request names, once the handler has
+    resolved them (services.backup_access).
     """
 
     method: Method
@@ -36,6 +38,7 @@ class Call(Struct, frozen=True, kw_only=True):
     asked: str = ""
     address: str = ""
     accepted: Callable[[], None] | None = None
+    backups: tuple[VmBackup, ...] | None = None
 
 
 class Dispatcher(Protocol):

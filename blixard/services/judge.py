@@ -84,6 +84,16 @@ class Judge:
             and principal.role is not None
         )
 
+    def defers(self, state: ClusterState, principal: Principal, action: str) -> bool:
+        """Whether only the resource can decide a call, because policies bind the principal and its
+        role or some permit covers the method.
+        """
+        if principal.role is None or not self.binds(state, principal):
+            return False
+        permission = BY_KEY[action].permission
+        by_role = policy.allowed(principal.role, Permission(permission))
+        return by_role or self._policies(state).may_permit(action, permission)
+
     def why_not(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> str | None:
@@ -139,12 +149,15 @@ class Judge:
         permission: str,
         resource: Resource,
     ) -> str | None:
+        hours = self._now_ms() // HOUR_MS
+        return self._policies(state).decide(principal, action, permission, resource, hours)
+
+    def _policies(self, state: ClusterState) -> PolicySet:
         if self.behind(state):
             compiled = PolicySet(state.policies.values())
             self._source, self._compiled = state.policies, compiled
         assert self._compiled is not None, "there are policies"
-        hours = self._now_ms() // HOUR_MS
-        return self._compiled.decide(principal, action, permission, resource, hours)
+        return self._compiled
 
     def _denied(
         self,

@@ -11,7 +11,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.requests import RestoreVmRequest
 from blixard.security import policy
 from blixard.security.policy import Resource
-from blixard.services.about import images_used, resources, uses_own_key
+from blixard.services.about import awaits_backups, images_used, of_backup, resources, uses_own_key
 from blixard.services.actions import NEW_VM, SEE_IMAGE, Action, actions, images_given_out
 from blixard.services.audit import record_denied
 from blixard.services.call import Call
@@ -35,6 +35,8 @@ class Judging:
         principal = as_judged(call.principal, call.method.key)
         permission = policy.Permission(call.method.permission)
         state, check = core.state, self._judge.check
+        if awaits_backups(call, state) and self._judge.defers(state, principal, call.method.key):
+            return  # the handler resolves the backups, and asks again
         judged = principal.tenants or (state.policies and principal.kind not in BEYOND_POLICIES)
         about = resources(call, state) if judged else _CLUSTER
         if principal.tenants and leaves_shared(call.request, state):
@@ -47,6 +49,9 @@ class Judging:
             check(state, principal, policy.Permission.READ, images, SEE_IMAGE)
         if judged and state.policies:
             given = [Action(SEE_IMAGE, one) for one in images_given_out(state, call.request)]
+            # A forbid also applies to the name and labels that a VM had when it was backed up.
+            recorded = dict.fromkeys(map(of_backup, call.backups or ()))
+            given += [Action(call.method.key, vm, implied=True) for vm in recorded]
             self._judge.check_actions(state, principal, call.method.key, (), given)
         if isinstance(call.request, RestoreVmRequest) and call.request.host_is_off:
             try:  # it can make a VM run twice, so it takes the right to a failover

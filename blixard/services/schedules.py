@@ -28,11 +28,11 @@ from blixard.scheduler.backup_turns import next_turn, standing
 from blixard.services.about import new_owner, of
 from blixard.services.actions import DELETE_BACKUPS
 from blixard.services.audit import record_denied
+from blixard.services.backup_access import check_here
 from blixard.services.checks_schedules import as_kept, merged
 from blixard.services.core import Core, Decision, Request
 from blixard.services.pages import page
 from blixard.services.scheduled_backups import author_of, deletion, retained, told
-from blixard.services.vm_backup import check_here
 from blixard.services.vm_backup_keeping import backups_of, delete_backups
 from blixard.state.cluster import ClusterState
 from blixard.state.schedules import covered

@@ -7,9 +7,7 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import aclosing
 from functools import partial
 
-from msgspec.structs import replace
-
-from blixard.backups.manifest import Label, label_of
+from blixard.backups.manifest import label_of
 from blixard.backups.verifying import Verifier
 from blixard.images.verifying import Progress
 from blixard.model import request_id
@@ -17,18 +15,22 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups
-from blixard.security.policy import Resource
-from blixard.services.about import labels_of
+from blixard.scheduler.backup_choice import for_replacement
+from blixard.services.backup_access import (
+    about,
+    authorized,
+    check_here,
+    denials,
+    key_of,
+    needs_id,
+    no_backup,
+    resolve,
+    with_unreadable,
+)
 from blixard.services.core import Decision, Request
 from blixard.services.importing import Finished, watched
 from blixard.services.pages import page
-from blixard.services.vm_backup_keeping import (
-    Found,
-    damage_warnings,
-    delete_backups,
-    find,
-    with_damage,
-)
+from blixard.services.vm_backup_keeping import damage_warnings, delete_backups, find, with_damage
 from blixard.services.vm_backup_taking import Moved, Taken, take_backup
 from blixard.state.cluster import ClusterState
 
@@ -66,26 +68,48 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
 
 
 async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.ListVmBackupsReply:
-    """Those that the caller may see."""
-    found = await seen(ctx, request.store, request.name)
-    own = (one for one in found.backups if request.tenant in {"", one.tenant})
-    backups, token = page(own, request, lambda one: ("", one.created_at_ms, one.id))
-    warnings = tuple(
+    """The backups that the caller may see. A warning counts those that a policy hides."""
+    found, state = await resolve(ctx, request.store, request.name), ctx.core.state
+    matching = [backup for backup in found.backups if request.tenant in {"", backup.tenant}]
+    denied = denials(ctx, matching)
+    allowed = [backup for backup in matching if key_of(backup) not in denied]
+    warnings = [
         f"backup {label.id} of {label.name} cannot be restored: {why}"
         for label, why in found.unreadable.items()
-        if not request.page_token
-    )
+    ]
+    if denied and not allowed:
+        raise next(iter(denied.values()))
+    if denied:
+        hidden = len(matching) - len(allowed)
+        warnings.append(f"policies deny access to {hidden} of {len(matching)} backups: not listed")
+    if not matching:
+        authorized(ctx, ())
+    default = None
+    if request.name:
+        default = for_replacement(allowed, state.cluster_id, state.vm(request.name), None)
+    backups, token = page(allowed, request, lambda one: ("", one.created_at_ms, one.id))
     backups = await with_damage(ctx.core, backups, store=request.store)
-    warnings += damage_warnings(backups)
-    return r.ListVmBackupsReply(backups=backups, next_page_token=token, warnings=warnings)
+    return r.ListVmBackupsReply(
+        backups=backups,
+        next_page_token=token,
+        warnings=(*(() if request.page_token else warnings), *damage_warnings(backups)),
+        cluster_id=state.cluster_id,
+        default_backup="" if default is None else default.id,
+    )
 
 
 async def verify_vm_backups(
     ctx: Request, request: r.VerifyVmBackupsRequest
 ) -> AsyncIterator[r.VerifyVmBackupsProgress]:
     """Read every piece of each backup, and say of each whether it is whole."""
-    found = await seen(ctx, request.store, request.name, request.backups)
-    everyone = _everyone(found, ctx.core.backups.named(request.store))
+    found = await resolve(ctx, request.store, request.name, request.backups)
+    everyone = with_unreadable(found, ctx.core.backups.named(request.store))
+    if not request.backups and (vm := ctx.core.state.vm(request.name)) is not None:
+        # The backups of an earlier VM with this name must not pass for those of this VM.
+        everyone = [backup for backup in everyone if backup.uuid == vm.uuid]
+        if found.backups and not everyone:
+            raise needs_id(ctx, request.name, vm, found.backups, field="name")
+    authorized(ctx, everyone)
     if missing := sorted(set(request.backups) - {one.id for one in everyone}):
         raise no_backup(ctx, request.store, request.name, missing[0], field="backups")
     if request.name and not everyone:
@@ -120,7 +144,9 @@ async def delete_vm_backups(
     ctx.check_level(BACKUPS_LEVEL)
     store, backups = ctx.core.backups.named(request.store), []
     if request.backups:
-        backups = _everyone(await seen(ctx, store, request.name, request.backups), store)
+        backups = with_unreadable(await resolve(ctx, store, request.name, request.backups), store)
+    # A repeated call finds no backups. The commit recognizes it, and authorizes any other call.
+    ctx = authorized(ctx, backups) if backups else about(ctx, ())
     memo = " ".join(one.id for one in backups).encode()
     note = Decision(body=_note("deleted", store, backups) if backups else None, memo=memo)
     outcome = await ctx.commit(lambda state: note)
@@ -157,54 +183,6 @@ async def init_vm_backup_store(
     if changed := await stores.initialise(name):
         await ctx.note(_note("initialised", name, []))
     return r.InitVmBackupStoreReply(store=await stores.describe(name), changed=changed)
-
-
-async def seen(ctx: Request, store: str, name: str, ids: Collection[str] = ()) -> Found:
-    """The backups that the caller may have this call for: with these ids, and of that VM."""
-    check_here(ctx)
-    vm = ctx.core.state.vm(name) if name else None
-    uuid, wanted = "" if vm is None else vm.uuid, set(ids)
-
-    def is_meant(label: Label) -> bool:
-        of_it = name in {"", label.name} or label.uuid == uuid
-        return of_it and (not wanted or label.id in wanted)
-
-    found = await find(ctx.core, store, is_meant)
-    tenants = ctx.call.principal.tenants
-    own = [one for one in found.backups if not tenants or one.tenant in tenants]
-    allowed = (one for one in own if not ctx.forbidden(ctx.call.method.key, _resource(one)))
-    # Whose one is that cannot be read, nobody can tell.
-    return Found(tuple(allowed), {} if tenants else found.unreadable)
-
-
-def check_here(ctx: Request) -> None:
-    """:raises BlixardError: where the call names a node that it was not sent to."""
-    node = getattr(ctx.call.request, "node", "")
-    if node in {"", ctx.core.node}:
-        return
-    if node in ctx.core.state.nodes and getattr(ctx.call.request, "replace", False):
-        message = f"the VM to replace is on {ctx.core.node}, and is restored there"
-        raise BlixardError(Code.FAILED_PRECONDITION, message, field="node")
-    known = ", ".join(sorted(ctx.core.state.nodes))
-    raise BlixardError(Code.NOT_FOUND, f"there is no node {node} (nodes: {known})", field="node")
-
-
-def no_backup(ctx: Request, store: str, name: str, id_: str, *, field: str) -> BlixardError:
-    """That a store does not have what is asked for."""
-    what = " ".join(filter(None, ("backup", id_, name and f"of {name}")))
-    where = f"store {ctx.core.backups.named(store)} on {ctx.core.node}"
-    return BlixardError(Code.NOT_FOUND, f"there is no {what} in {where}", field=field)
-
-
-def _resource(backup: VmBackup) -> Resource:
-    labels = labels_of(backup.labels)
-    return Resource("vm", backup.name, backup.tenant, backup.node, labels)
-
-
-def _everyone(found: Found, store: str) -> list[VmBackup]:
-    """With as much as is known of those that cannot be read."""
-    rest = (VmBackup(id=one.id, name=one.name, uuid=one.uuid) for one in found.unreadable)
-    return [*found.backups, *(replace(one, store=store) for one in rest)]
 
 
 def _taken(backup: VmBackup, _state: ClusterState) -> Decision:

@@ -19,7 +19,7 @@ from blixard.backups.packs import Damaged
 from blixard.images.verifying import Progress
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.record import Outcome, VmRecord
 from blixard.model.secret import user_data_of
 from blixard.model.validate import shown
 from blixard.model.vm import VmSpec
@@ -28,10 +28,10 @@ from blixard.model.vm_backup_commands import BACKUPS_LEVEL
 from blixard.security import secretbox
 from blixard.services import views
 from blixard.services.arrivals import Arrivals
+from blixard.services.backup_selection import select, unusable
 from blixard.services.core import Core, Decision, Request
 from blixard.services.fencing import Fence, fence_for_restore
 from blixard.services.importing import Finished, watched
-from blixard.services.vm_backup import no_backup, seen
 from blixard.services.vm_landing import made_by
 from blixard.services.vm_restore_decision import Return
 from blixard.services.vm_restore_files import Unpacking, staged
@@ -52,19 +52,22 @@ class RestoreService:
             yield r.RestoreVmProgress(vm=vm, backup=known.memo.decode())
             return
         ctx.check_level(BACKUPS_LEVEL)
+        target = ctx.core.state.vm(request.new_name or request.name) if request.replace else None
+        ctx, backup, warnings = await select(
+            ctx, request.store, request.name, request.backup, overwrites=target
+        )
         fence = await fence_for_restore(ctx, request)
-        backup = await _chosen(ctx, request)
-        restore = partial(self._restore, ctx, request, backup, fence)
+        restore = partial(self._restore, ctx, request, backup, fence, target)
         items = watched(restore, name=f"restore {backup.name}", total_bytes=0)
         try:
             async with aclosing(items):
                 async for item in items:
                     if isinstance(item, Finished):
-                        yield item.result
+                        yield replace(item.result, warnings=(*item.result.warnings, *warnings))
                     else:
                         yield r.RestoreVmProgress(done_bytes=item[0], total_bytes=item[1])
         except Damaged as error:
-            raise _unusable(backup.id, backup.name, f"it {error}") from error
+            raise unusable(backup.id, backup.name, f"it {error}") from error
 
     async def _restore(
         self,
@@ -72,6 +75,7 @@ class RestoreService:
         request: r.RestoreVmRequest,
         backup: VmBackup,
         fence: Fence | None,
+        target: VmRecord | None,
         progress: Progress,
     ) -> r.RestoreVmProgress:
         core = ctx.core
@@ -80,6 +84,7 @@ class RestoreService:
             if replace(found.backup, store=backup.store) != backup:
                 raise Damaged("was changed meanwhile")
             spec = replace(_spec(found), user_data=await _user_data(core, request, found))
+            _check_same_target(core, request, target)
             back = Return(ctx, request, Manifest(backup, found.body), spec, fence)
             foreseen = ctx.rehearse(back.decide(core.state)).vms[back.uuid]
             await _check_place(core, back)
@@ -107,18 +112,15 @@ async def _bring(ctx: Request, back: Return, unpacking: Unpacking) -> Outcome:
     return outcome
 
 
-async def _chosen(ctx: Request, request: r.RestoreVmRequest) -> VmBackup:
-    """The backup with that id, or the newest."""
-    ids = [request.backup] if request.backup else []
-    found = await seen(ctx, request.store, request.name, ids)
-    newest = found.backups[-1] if found.backups else None
-    for label, why in found.unreadable.items():
-        if newest is None or label.id > newest.id:  # an older one is not taken unasked
-            raise _unusable(label.id, label.name, why)
-    if newest is None:
-        field = "backup" if ids else "name"
-        raise no_backup(ctx, request.store, request.name, request.backup, field=field)
-    return newest
+def _check_same_target(core: Core, request: r.RestoreVmRequest, target: VmRecord | None) -> None:
+    """The backup was selected for `target`. Another VM may have got its name since then."""
+    current = core.state.vm(request.new_name or request.name) if request.replace else None
+    if current is not None and (target is None or target.uuid != current.uuid):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"another VM got the name {current.name} while the store was read: try again",
+            field="replace",
+        )
 
 
 def _spec(found: Manifest) -> VmSpec:
@@ -165,12 +167,3 @@ async def _check_place(core: Core, back: Return) -> None:
             "or remove them first; 'blixard vm adopt --list' shows what is left over",
             field="keep_identity",
         )
-
-
-def _unusable(id_: str, name: str, why: str) -> BlixardError:
-    return BlixardError(
-        Code.FAILED_PRECONDITION,
-        f"backup {id_} of {name} cannot be restored: {why}; 'blixard vm backup verify {name}' says "
-        "which are whole",
-        field="backup",
-    )

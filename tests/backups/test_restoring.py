@@ -256,5 +256,5 @@ async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
     await node.wait("web1", W.ABSENT)
     text = 'forbid (principal, action, resource) when { resource.labels.contains("team=shop") };'
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
-    assert not (await listed(node)).backups
-    assert not (await delete(node, backup)).deleted
+    for call in (listed(node), delete(node, backup)):
+        assert "by policy night" in (await refusal(call)).message

@@ -15,6 +15,8 @@ ROOT = Path(__file__).parents[2]
 TABLE = "permissions/test_table.py::test_every_wire_decides_alike_and_right"
 ROLES = "security/test_policy.py::test_exactly_the_roles_of_the_table_hold_a_permission"
 OTHER_WAY = "permissions/test_actions.py::test_what_is_forbidden_cannot_be_had_another_way"
+NAMING = "permissions/test_naming.py::test_a_forbid_applies_however_the_resource_is_named"
+NOT_SKIPPED = "permissions/test_naming.py::test_a_forbidden_backup_is_not_skipped_silently"
 SPEAKS = "services/test_policies.py::test_policies_speak_of_labels_nodes_and_the_time"
 NO_LIMIT = "services/test_policies.py::test_whoever_has_the_host_is_not_limited"
 SHARED = "services/test_tenants.py::test_a_shared_image_can_be_had_and_put_back_as_it_was"
@@ -138,6 +140,17 @@ PROMISES = {
     "::test_a_copy_is_judged_by_what_it_is_made_of",
     "Who may not see an image": "permissions/test_actions.py"
     "::test_a_hash_does_not_give_what_a_policy_hides",
+    "does not depend on how a request names": NAMING,
+    "needs a permit for the backup's VM": "permissions/test_naming.py"
+    "::test_a_permit_applies_however_a_backup_is_named",
+    "recorded in the backup": NOT_SKIPPED,
+    "A denied call fails with": NOT_SKIPPED,
+    "omits those that a policy denies": NOT_SKIPPED,
+    "its former tenant may do": "permissions/test_naming.py"
+    "::test_the_old_tenant_keeps_its_backups_after_a_vm_changes_tenant",
+    "also covers `DeleteOldDisk`": "permissions/test_naming.py"
+    "::test_an_old_disk_is_authorized_on_its_vm",
+    "a denied read of an existing resource": NAMING,
     "that speaks of what there is not": "security/test_cedar.py"
     "::test_an_error_is_said_once_and_where_it_is",
     "Where one can match nothing": "security/test_cedar.py::test_what_never_matches_is_told",

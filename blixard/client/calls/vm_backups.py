@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 
 from blixard.client.calls.base import Calls, present
@@ -88,12 +88,14 @@ class VmBackupCalls(Calls):
         host_is_off: bool = False,
         from_node: str = "",
         progress: Progress | None = None,
+        on_backup: Callable[[str], None] | None = None,
     ) -> Vm:
         """Make a VM from a backup of `name`: the one with that id, or the newest.
 
         It is a new VM, called `new_name` or as before; `keep_identity` gives it the old UUID, MACs
         and addresses. With `replace`, a VM of that name which is off gets the disks and the
-        definition instead. `wait_vm` tells when it is made.
+        definition instead. `wait_vm` tells when it is made. `on_backup` is called with the id of
+        the backup that was used.
 
         :param host_is_off: with `replace`: the VM's host is off, and the VM comes back on `node`.
         :param from_node: the node of that host; a VM that is on another one is not replaced.
@@ -118,6 +120,8 @@ class VmBackupCalls(Calls):
         async with aclosing(self._items(request, r.RestoreVmProgress)) as items:
             async for item in items:
                 vm = item.vm or vm
+                if on_backup is not None and item.backup:
+                    on_backup(item.backup)
                 if progress is not None and item.total_bytes:
                     progress(item.done_bytes, item.total_bytes)
         return present(vm, "VM")

@@ -41,11 +41,17 @@ class ListVmBackupsRequest(Value, frozen=True):
 
 
 class ListVmBackupsReply(Value, frozen=True):
-    """Oldest first. `warnings` name those that cannot be read."""
+    """Oldest first. `warnings` name those that cannot be read.
+
+    `cluster_id` is the answering cluster's. `default_backup` is the ID that RestoreVm with
+    `replace` takes for the requested name if it is given no ID; empty if it would refuse.
+    """
 
     backups: tuple[VmBackup, ...] = ()
     next_page_token: str = ""
     warnings: tuple[str, ...] = ()
+    cluster_id: str = ""
+    default_backup: str = ""
 
 
 class VerifyVmBackupsRequest(Value, frozen=True):
@@ -86,7 +92,8 @@ class DeleteVmBackupsReply(Value, frozen=True):
 
 
 class RestoreVmRequest(Value, frozen=True):
-    """`name` is the VM that was backed up, `backup` the id; empty: its newest.
+    """`name` is the VM that was backed up, `backup` the id; empty: its newest. Without an id, an
+    existing VM is replaced only from a backup that this cluster took of the VM `name`.
 
     It becomes a new VM, called `new_name` or as before. With `replace`, a VM that has that name and
     is off gets the disks and the definition instead. `keep_identity` gives a new VM the old UUID,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -113,3 +114,44 @@ def test_the_command(task: Task, daemon: DaemonProcess, capfd: pytest.CaptureFix
     assert "0 of 0 backups would be removed" in run("prune n --dry-run")
     assert "its backups stay" in run("delete n --yes")
     assert "blixard vm backup schedule list" in run("show n", 1)
+
+
+def test_a_namesakes_backup_is_refused_in_check_mode_too(task: Task, backup: Task) -> None:
+    task("vm", name="twin", **SMALL)
+    old = backup(name="twin")["backups"][0]["id"]
+    task("vm", name="twin", state="absent")
+    task("vm", name="twin", state="started", **SMALL)
+    restore = partial(backup, name="twin", state="restored", replace=True, check=True)
+    assert old in restore(fails=True)["msg"]
+    assert task("backup_info", name="twin")["default_backup"] == ""
+    own = backup(name="twin")["backups"][0]["id"]
+    assert task("backup_info", name="twin")["default_backup"] == restore()["restored"] == own
+
+
+@pytest.fixture
+def command(daemon: DaemonProcess, capfd: pytest.CaptureFixture[str]) -> Callable[..., str]:
+    """Run ``blixard`` without a terminal; its output, with single spaces between the words."""
+
+    def run(words: str, code: int = 0) -> str:
+        assert main(["--endpoint", daemon.endpoint, *words.split()]) == code
+        return " ".join("".join(capfd.readouterr()).split())
+
+    return run
+
+
+def test_the_command_names_the_backup_that_it_restores(
+    task: Task, backup: Task, command: Callable[..., str]
+) -> None:
+    task("vm", name="twin", **SMALL)
+    old = backup(name="twin")["backups"][0]
+    assert "UUID" not in command("vm backup list")
+    task("vm", name="twin", state="absent")
+    task("vm", name="twin", **SMALL)
+    for listing in (command("vm backup list"), command("vm backup list twin")):
+        assert old["uuid"] in listing and "CLUSTER" not in listing
+    replace = "vm backup restore twin --replace"
+    assert old["id"] in command(f"{replace} --yes", 1)
+    own = backup(name="twin")["backups"][0]["id"]
+    assert f"would be restored from backup {own}" in command(f"{replace} --dry-run")
+    assert f"VM twin with those of backup {own} of twin for good?" in command(replace, 2)
+    assert f"twin is restored from backup {own}" in command(f"{replace} --yes")

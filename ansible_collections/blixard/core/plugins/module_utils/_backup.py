@@ -52,7 +52,7 @@ def info(client: Client, params: dict) -> dict:
     if "backups" in params["include"]:
         request = dict(_place(params), name=params["name"] or "", tenant=params["tenant"] or "")
         reply = client.call("VmService/ListVmBackups", request)
-        result.update(backups=reply["backups"], warnings=reply["warnings"])
+        result.update(backups=reply["backups"], default_backup=_default_backup(reply), warnings=reply["warnings"])
     if "stores" in params["include"]:
         result["stores"] = [one for one in _stores(client, params) if params["store"] in (None, one["name"])]
     if "schedules" in params["include"]:
@@ -64,6 +64,11 @@ def info(client: Client, params: dict) -> dict:
             and (not params["name"] or any(vm["name"] == params["name"] for vm in one["vms"]))
         ]
     return dict(result, msg=", ".join(counted(len(result[kind]), kind[:-1]) for kind in params["include"]))
+
+
+def _default_backup(listing: dict) -> str:
+    """The ID that a restore in place takes. Blixard 0.10.0 does not say, and takes the newest."""
+    return listing.get("default_backup", listing["backups"][-1]["id"] if listing["backups"] else "")
 
 
 def lines(backups: Iterable[dict]) -> str:
@@ -138,10 +143,16 @@ def _node_by_node(client: Client, params: dict, vms: list, check_mode: bool) -> 
 def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check_mode: bool) -> dict:
     request = {"name": vm["spec"]["name"], "store": params["store"] or ""}
     if fresh is not None or check_mode:  # check mode learns so whether the store is there
-        listed = client.call("VmService/ListVmBackups", request)["backups"]
-        # Those of an earlier VM of this name are listed too.
-        good = [one for one in listed if one["uuid"] == vm["uuid"] and one["created_at_ms"] in (fresh or ())]
-        good = [backup for backup in good if not backup.get("damage")]
+        listing = client.call("VmService/ListVmBackups", request)
+        # The list also has the backups of earlier VMs with this name, and those taken by other clusters.
+        good = [
+            backup
+            for backup in listing["backups"]
+            if backup["uuid"] == vm["uuid"]
+            and listing.get("cluster_id", "") in ("", backup["cluster_id"])
+            and backup["created_at_ms"] in (fresh or ())
+            and not backup.get("damage")
+        ]
         if good:
             return {"new": False, "backup": good[-1], "warnings": []}
     if check_mode:
@@ -208,10 +219,12 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         last = client.final("VmService/RestoreVm", request, SILENCE_SECONDS)
     except ApiError as error:
         is_on = old is not None and old["status"]["state"] != "stopped" and error.code == "failed_precondition"
-        if not check_mode or not is_on or params["host_is_off"] or error.field == "host_is_off":
+        if not check_mode or not is_on or params["host_is_off"] or error.field != "replace":
             raise
+        listing = dict(_place(params), name=params["name"])
+        chosen = ids[0] or _default_backup(client.call("VmService/ListVmBackups", listing))
         warning = f"vm {name}: {error.for_task()}. Check mode takes it that a task before this one stops it"
-        last = {"vm": old, "backup": ids[0] or "the newest", "warnings": [warning]}
+        last = {"vm": old, "backup": chosen or "the newest", "warnings": [warning]}
     result = {
         "changed": True,
         "vm": last["vm"],

@@ -51,6 +51,8 @@ options:
     description:
       - A VM that has the name gets the disks and the definition of the backup, each time. What it had is lost.
       - It has to be off, and without snapshots.
+      - Without O(backup), only a backup that this cluster took of this VM is used. If the name matches only backups
+        of an earlier VM or of another cluster, the task fails and lists their IDs.
     type: bool
     default: false
   host_is_off:

@@ -65,6 +65,12 @@ backups:
   type: list
   elements: dict
   returned: when O(include) has it
+default_backup:
+  description:
+    - The ID of the newest backup that this cluster took of the VM O(name). A restore in place takes it by default.
+    - Empty without O(name), and if only backups of other VMs or clusters match the name.
+  type: str
+  returned: when O(include) has V(backups)
 stores:
   description:
     - The node's stores. C(problem) says why one cannot be written to.

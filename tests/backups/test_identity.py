@@ -1,0 +1,109 @@
+"""Backups belong to a VM's UUID and to a cluster, not to a name that can be reused."""
+
+from __future__ import annotations
+
+from blixard.model.errors import Code
+from blixard.model.vm import DesiredState, WaitCondition
+from blixard.model.vm_backup import VmBackup
+from blixard.vm.fake import content
+from tests.backups.test_restoring import stop
+from tests.support.node import InProcessNode
+from tests.support.vm_backups import back_up, disk, disks, listed, refusal, restore, verdicts
+
+
+async def recreate(node: InProcessNode) -> None:
+    """Delete web1, and create another VM with its name."""
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", WaitCondition.ABSENT)
+    await node.apply(image="tiny", description="new")
+    await node.wait("web1", WaitCondition.DEFINED)
+
+
+async def drill(other: InProcessNode) -> VmBackup:
+    """Restore web1 with its identity on a second cluster, change it, and back it up there."""
+    await restore(other, keep_identity=True, without_user_data=True)
+    await other.apply(description="drill")
+    content.write(disk(other), 0, b"drill")
+    return await back_up(other)
+
+
+async def test_a_deleted_vms_backup_replaces_its_namesake_only_by_id(node: InProcessNode) -> None:
+    old = await back_up(node)
+    await recreate(node)
+    before = node.vm("web1")
+    for call in (restore(node, replace=True), restore(node, replace=True, dry_run=True)):
+        error = await refusal(call)
+        assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "backup")
+        assert f"{old.id} (VM {old.uuid})" in error.message
+    assert node.vm("web1") == before
+    assert (await listed(node, "web1")).default_backup == ""
+    last = await restore(node, replace=True, backup=old.id)
+    assert any(f"was taken of VM {old.uuid}, not of" in text for text in last.warnings)
+    assert (node.vm("web1").uuid, node.vm("web1").spec.description) == (before.uuid, "")
+
+
+async def test_verifying_a_vm_does_not_pass_on_its_namesakes_backups(node: InProcessNode) -> None:
+    old = await back_up(node)
+    await recreate(node)
+    assert old.id in (await refusal(verdicts(node, "web1"))).message
+    assert await verdicts(node, "web1", backups=(old.id,)) == {old.id: ""}
+    own = await back_up(node)
+    assert not own.incremental
+    assert await verdicts(node, "web1") == {own.id: ""}
+
+
+async def test_another_clusters_newer_backup_is_passed_over(
+    node: InProcessNode, other: InProcessNode
+) -> None:
+    own, then = await back_up(node), disks(node)
+    foreign = await drill(other)
+    await stop(node)
+    reply = await listed(node, "web1")
+    assert (reply.backups, reply.default_backup) == ((own, foreign), own.id)
+    for last in (await restore(node, new_name="copy"), await restore(node, replace=True)):
+        assert last.backup == own.id
+        assert any(foreign.id in text and foreign.cluster_id in text for text in last.warnings)
+    assert disks(node) == disks(node, "copy") == then
+
+
+async def test_another_clusters_backup_replaces_a_vm_only_by_id(
+    node: InProcessNode, other: InProcessNode
+) -> None:
+    foreign = await back_up(node)
+    await restore(other, keep_identity=True, without_user_data=True)
+    error = await refusal(restore(other, replace=True, without_user_data=True))
+    assert f"{foreign.id} (VM {foreign.uuid} of cluster {foreign.cluster_id})" in error.message
+    await restore(other, replace=True, without_user_data=True, backup=foreign.id)
+
+
+async def test_a_backup_after_another_clusters_has_this_vms_data(
+    node: InProcessNode, other: InProcessNode
+) -> None:
+    await back_up(node)
+    await drill(other)
+    content.write(disk(node), 1 << 20, b"production")
+    await restore(node, backup=(await back_up(node)).id, new_name="copy")
+    assert disks(node, "copy") == disks(node)
+
+
+async def test_a_renamed_vm_is_restored_from_its_own_backups(node: InProcessNode) -> None:
+    own = await back_up(node)
+    await stop(node)
+    await node.apply(new_name="shop")
+    await node.apply(image="tiny")
+    namesake = await back_up(node)
+    assert (await restore(node, "shop", replace=True)).backup == own.id
+    assert (await restore(node, replace=True)).backup == namesake.id
+
+
+async def test_one_vm_replaces_another_when_both_are_named(node: InProcessNode) -> None:
+    first = await back_up(node)
+    await node.apply("staging", image="tiny")
+    await node.wait("staging", WaitCondition.DEFINED)
+    assert (await restore(node, new_name="staging", replace=True)).backup == first.id
+    await recreate(node)
+    second = await back_up(node)
+    await node.apply(state=DesiredState.ABSENT)
+    await node.wait("web1", WaitCondition.ABSENT)
+    error = await refusal(restore(node, new_name="staging", replace=True))
+    assert first.id in error.message and second.id in error.message
