@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.record import VmRecord
 
@@ -55,7 +57,8 @@ class ScheduleRecord(Value, frozen=True):
     """A schedule in the replicated state. Without a `tenant` it has the VMs of all.
 
     Its turns count from `since_ms`. `author` is who set it last, as Principal.told has it: policies
-    judge each of its backups as theirs.
+    judge each of its backups as theirs. `uuid` tells it from a deleted schedule with the same name;
+    a schedule created before feature level 13 has none.
     """
 
     spec: BackupScheduleSpec
@@ -63,6 +66,7 @@ class ScheduleRecord(Value, frozen=True):
     author: bytes = b""
     revision: int = 1
     since_ms: int = 0
+    uuid: str | UnsetType = UNSET
 
     @property
     def name(self) -> str:
@@ -143,12 +147,13 @@ class BackupSchedule(Value, frozen=True):
 
 
 class PutSchedule(Value, frozen=True, tag="put_schedule"):
-    """Makes a schedule, or replaces the one that has `expect_revision`."""
+    """Makes a schedule, or replaces the one that has `expect_revision`. `uuid` is for a new one."""
 
     spec: BackupScheduleSpec
     tenant: str = ""
     author: bytes = b""
     expect_revision: int = 0
+    uuid: str | UnsetType = UNSET
 
 
 class DropSchedule(Value, frozen=True, tag="drop_schedule"):

@@ -21,7 +21,7 @@ from blixard.model.command import Body
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
 from blixard.model.schedule import MESSAGE_MAX, BeginRun, EndRun, RunRecord, ScheduleRecord
-from blixard.model.vm_backup import backup_id
+from blixard.scheduler.backup_ownership import scheduled_backup_id
 from blixard.scheduler.backup_turns import Turn, turns_on
 from blixard.state.cluster import ClusterState
 from blixard.state.schedules import run_of
@@ -65,11 +65,6 @@ class SchedulePorts:
     now_ms: Callable[[], int]
     backups: Backups
     at_once: int
-
-
-def id_of(state: ClusterState, run: RunRecord) -> str:
-    """The id of the backup that an attempt takes."""
-    return backup_id(run.began_ms, f"{state.cluster_id} {run.schedule} {run.uuid} {run.number}")
 
 
 @contextmanager
@@ -162,20 +157,23 @@ class ScheduleLoop:
         state = self._ports.state()
         if (run := run_of(state, schedule.name, uuid)) is None:
             return
+        # The schedule may have been deleted and created again since the turn was computed.
+        schedule = state.schedules[run.schedule]
+        backup = scheduled_backup_id(state.cluster_id, schedule, run)
         try:
             with _defects_told():
-                warnings = await self._ports.backups.take(schedule, uuid, id_of(state, run))
+                warnings = await self._ports.backups.take(schedule, uuid, backup)
         except BlixardError as error:
             await self._end(run, "", error.message)
         else:
-            await self._end(run, id_of(state, run), *warnings, await self._pruned(schedule, uuid))
+            await self._end(run, backup, *warnings, await self._pruned(schedule, uuid))
 
     async def _conclude(self, run: RunRecord) -> None:
         """An attempt that nobody is making any more."""
         state = self._ports.state()
         if (schedule := state.schedules.get(run.schedule)) is None:
             return
-        backup, there = id_of(state, run), False
+        backup, there = scheduled_backup_id(state.cluster_id, schedule, run), False
         with suppress(BlixardError), _defects_told():  # the next attempt says what is wrong
             there = await self._ports.backups.has(schedule, run.uuid, backup)
         if there:

@@ -14,14 +14,17 @@ from blixard.backups.visit import Store
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import command as c
 from blixard.model import requests as r
+from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_backup_commands import NoteVmBackups
+from blixard.scheduler.backup_ownership import took
 from blixard.scheduler.retention import Dated, kept
+from blixard.security.policy import Resource
 from blixard.security.principal import Principal
-from blixard.services.about import of
+from blixard.services.about import of, of_backup
 from blixard.services.actions import DELETE_BACKUPS, TAKE_BACKUP
 from blixard.services.core import Core, accepted
 from blixard.services.judge import Judge
@@ -40,7 +43,7 @@ class ScheduledBackups:
     async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
         """Take the backup with that id; warnings."""
         if (vm := self._core.state.vms.get(uuid)) is not None:
-            await self._check(schedule, TAKE_BACKUP, vm)
+            await self._check(schedule, TAKE_BACKUP, of(vm))
         taken = await take_backup(
             self._core, uuid, store=schedule.spec.store, backup_id=backup, schedule=schedule.name
         )
@@ -60,22 +63,54 @@ class ScheduledBackups:
             return
         store = schedule.spec.store
         verdicts = await retained(core, schedule, await backups_of(core, uuid, store=store))
-        if going := [one.backup for one in verdicts if not one.kept_by]:
-            await self._check(schedule, DELETE_BACKUPS, vm)
+        going = [one.backup for one in verdicts if not one.kept_by]
+        if not going:
+            return
+        await self._check(schedule, DELETE_BACKUPS, of(vm))
+        # One backup that a policy protects by its recorded labels must not keep all the others.
+        denials = {
+            resource: denial
+            for resource in set(map(of_backup, going))
+            if (denial := await self._denial(schedule, DELETE_BACKUPS, resource))
+        }
+        if going := [backup for backup in going if of_backup(backup) not in denials]:
             accepted(await self._propose(deletion(vm, store, going)))
             if hindrance := (await delete_backups(core, going, store=store)).hindrance:
                 raise BlixardError(Code.FAILED_PRECONDITION, told(hindrance, schedule))
+        for denial in denials.values():
+            raise denial
 
-    async def _check(self, schedule: ScheduleRecord, method: str, vm: VmRecord) -> None:
-        state, author = self._core.state, author_of(schedule)
+    async def _check(self, schedule: ScheduleRecord, method: str, vm: Resource) -> None:
+        if denial := await self._denial(schedule, method, vm):
+            raise denial
+
+    async def _denial(
+        self, schedule: ScheduleRecord, method: str, vm: Resource
+    ) -> BlixardError | None:
+        """The error if a policy forbids the schedule's author a method. It is audited."""
+        core, author = self._core, author_of(schedule)
+        state = core.state
         if self._judge.behind(state):
             await self._judge.prepare(state)
-        if author is not None and (policy := self._judge.why_not(state, author, method, of(vm))):
-            raise BlixardError(
-                Code.PERMISSION_DENIED,
-                f"policy {policy} forbids {author.describe()}, who has set the schedule, "
-                f"{method.partition('/')[2]} on VM {vm.name}",
+        if author is None or not (policy := self._judge.why_not(state, author, method, vm)):
+            return None
+        core.audit.denied(
+            AuditEvent(
+                at_ms=core.now_ms(),
+                principal=author.describe(),
+                method=method,
+                resource=f"vm/{vm.name}",
+                fields=(f"schedule={schedule.name}",),
+                code=Code.PERMISSION_DENIED.value,
+                node=core.node,
+                tenant=vm.tenant,
             )
+        )
+        return BlixardError(
+            Code.PERMISSION_DENIED,
+            f"policy {policy} forbids {author.describe()}, who has set the schedule, "
+            f"{method.partition('/')[2]} on VM {vm.name}",
+        )
 
 
 def author_of(schedule: ScheduleRecord) -> Principal | None:
@@ -92,12 +127,7 @@ async def retained(
 
     :param backups: oldest first. :raises BlixardError:
     """
-    own = {
-        one.id: one
-        for one in backups
-        if (one.schedule, one.cluster_id) == (schedule.name, core.state.cluster_id)
-        and schedule.tenant in {"", one.tenant}
-    }
+    own = {one.id: one for one in backups if took(core.state.cluster_id, schedule, one)}
     zone, now_ms, whole = zone_or_utc(schedule.spec.time_zone), core.now_ms(), dict[str, bool]()
     while True:
         dated = [Dated(key, one.created_at_ms, whole.get(key, True)) for key, one in own.items()]

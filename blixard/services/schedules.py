@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
+from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import VmRecord
 from blixard.model.schedule import (
@@ -25,12 +26,13 @@ from blixard.model.schedule import (
 )
 from blixard.model.vm_backup import VmBackup, VmBackupStore
 from blixard.scheduler.backup_turns import next_turn, standing
-from blixard.services.about import new_owner, of
+from blixard.services.about import new_owner, of, of_backup
 from blixard.services.actions import DELETE_BACKUPS
 from blixard.services.audit import record_denied
 from blixard.services.backup_access import check_here
 from blixard.services.checks_schedules import as_kept, merged
 from blixard.services.core import Core, Decision, Request
+from blixard.services.drawing import draw_uuid
 from blixard.services.pages import page
 from blixard.services.scheduled_backups import author_of, deletion, retained, told
 from blixard.services.vm_backup_keeping import backups_of, delete_backups
@@ -67,9 +69,10 @@ async def set_backup_schedule(
         if old is not None and old.spec == spec:
             return Decision(body=None)
         author, revision = ctx.call.principal.told(), 0 if old is None else old.revision
-        return Decision(
-            body=PutSchedule(spec=spec, tenant=tenant, author=author, expect_revision=revision)
-        )
+        body = PutSchedule(spec=spec, tenant=tenant, author=author, expect_revision=revision)
+        if old is None and state.level >= INTEGRITY_LEVEL:
+            body = replace(body, uuid=draw_uuid(ctx.core.random))
+        return Decision(body=body)
 
     if request.dry_run:
         body = decide(ctx.core.state).body
@@ -132,7 +135,7 @@ async def prune_backup_schedule(
         found = await retained(core, schedule, of_vm.get(vm.uuid, ()))
         verdicts += found
         if backups := [one.backup for one in found if not one.kept_by]:
-            _check_may_delete(ctx, vm)
+            _check_may_delete(ctx, vm, backups)
             going.append((vm, backups))
     if request.dry_run or not going:
         return r.PruneBackupScheduleReply(backups=tuple(verdicts))
@@ -146,8 +149,8 @@ async def prune_backup_schedule(
     )
 
 
-def _check_may_delete(ctx: Request, vm: VmRecord) -> None:
-    if ctx.forbidden(DELETE_BACKUPS, of(vm)):
+def _check_may_delete(ctx: Request, vm: VmRecord, backups: Sequence[VmBackup]) -> None:
+    if any(ctx.forbidden(DELETE_BACKUPS, found) for found in {of(vm), *map(of_backup, backups)}):
         why = f"a policy forbids {ctx.call.principal.describe()} DeleteVmBackups on VM {vm.name}"
         error = BlixardError(Code.PERMISSION_DENIED, why)
         record_denied(ctx.core, ctx.call, error)

@@ -67,6 +67,7 @@ def put(state: ClusterState, command: c.Command, body: PutSchedule) -> Step:
         author=body.author,
         revision=body.expect_revision + 1,
         since_ms=command.at_ms,
+        uuid=body.uuid if old is None else old.uuid,
     )
     if old is not None:
         if all(getattr(old.spec, field) == getattr(new.spec, field) for field in _WHEN):

@@ -16,6 +16,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.schedule import (
     BackupScheduleSpec,
     EndRun,
+    PutSchedule,
     Retention,
     RunRecord,
     RunState,
@@ -23,11 +24,12 @@ from blixard.model.schedule import (
 )
 from blixard.model.vm import WaitCondition
 from blixard.reconcile.schedule_loop import ScheduleLoop
+from blixard.scheduler.backup_ownership import took
 from blixard.services import scheduled_backups
 from blixard.state.schedules import run_of
 from blixard.vm.fake import content
 from tests.support.node import OUTER, ROLES, InProcessNode
-from tests.support.vm_backups import back_up, disk, init, store_of
+from tests.support.vm_backups import back_up, disk, init, listed, store_of
 
 HOUR = 3_600_000
 ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
@@ -253,10 +255,10 @@ async def test_a_tenants_schedule_has_its_vms_alone(node: InProcessNode) -> None
     assert made.vms[1].state is RunState.MISSING
     taken = (await ran(node, 1, "theirs")).backup
     assert await stored(node) == [taken]
-    listed = await node.call(
+    reply = await node.call(
         "BackupScheduleService/ListBackupSchedules", r.ListBackupSchedulesRequest(), **ACME
     )
-    assert [one.spec.name for one in listed.schedules] == ["s"]
+    assert [one.spec.name for one in reply.schedules] == ["s"]
     spec = BackupScheduleSpec(name="whole", all_vms=True, every_seconds=60)
     new = replace(spec, name="new")
     for verb, request, code in (
@@ -292,3 +294,49 @@ async def test_policies_bind_what_a_schedule_does(node: InProcessNode) -> None:
     assert len(await stored(node)) == 2
     with pytest.raises(BlixardError, match="policy night"):
         await put(node, "another", all_vms=True, every_seconds=60)
+    assert (await audited(node)).count("vm/web1 schedule=s") >= 2, "both denials"
+
+
+async def test_a_new_schedule_keeps_the_backups_of_a_deleted_namesake(node: InProcessNode) -> None:
+    await put(node, all_vms=True, every_seconds=3600, keep=Retention(last=9))
+    earlier = await hours(node, range(1, 3))
+    await node.call(
+        "BackupScheduleService/DeleteBackupSchedule", r.DeleteBackupScheduleRequest("s")
+    )
+    await put(node, all_vms=True, every_seconds=3600, keep=Retention(last=2))
+    await ran(node, 1)
+    await put(node, keep=Retention(last=1))
+    (newest,) = await hours(node, range(2, 3))
+    assert set(await stored(node)) == {*earlier, newest}
+    assert await prune(node) == {newest: "last"}
+
+
+async def test_a_schedule_without_a_uuid_prunes_by_name_in_its_cluster(node: InProcessNode) -> None:
+    """Version 0.10.0 created such schedules."""
+    spec = BackupScheduleSpec(name="s", all_vms=True, store="nas", every_seconds=3600)
+    await node.propose(PutSchedule(spec=replace(spec, time_zone="UTC")))
+    await ran(node, 1)
+    (own,) = (await listed(node)).backups
+    await put(node, keep=Retention(last=1))
+    newest = await hours(node, range(2, 3))
+    assert await stored(node) == newest
+    schedule, cluster_id = node.state.schedules["s"], node.state.cluster_id
+    assert took(cluster_id, schedule, own)
+    assert not took(cluster_id, schedule, replace(own, cluster_id="another"))
+
+
+async def test_a_backup_protected_by_its_recorded_label_does_not_stop_pruning(
+    node: InProcessNode,
+) -> None:
+    await node.apply(labels={"protected": "true"})
+    await put(node, all_vms=True, every_seconds=3600, keep=Retention(last=1))
+    protected = (await ran(node, 1)).backup
+    await node.apply(labels={"protected": "false"})
+    text = 'forbid (principal, action == Action::"VmService/DeleteVmBackups", resource)'
+    text += ' when { resource.labels.contains("protected=true") };'
+    await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
+    _, newest = await hours(node, range(2, 4))
+    assert await stored(node) == [protected, newest]
+    assert "policy night" in (await stands(node)).message
+    with pytest.raises(BlixardError, match="a policy forbids"):
+        await prune(node)
