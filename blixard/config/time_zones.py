@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import UTC, tzinfo
 from difflib import get_close_matches
 from functools import cache
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
+from pathlib import Path
+from zoneinfo import TZPATH, ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from blixard.model.spelling import SpellingError
 from blixard.model.validate import shown
 
 _UTC = frozenset({"", "utc", "gmt", "z", "etc/utc"})
+_REGIONS = frozenset(
+    {"Africa", "America", "Antarctica", "Arctic", "Asia", "Atlantic", "Australia"}
+    | {"Europe", "Indian", "Pacific"}
+)
 
 
 def zone_name(text: str) -> str:
@@ -24,7 +30,8 @@ def zone_name(text: str) -> str:
     known = _known()
     if given in known:
         return known[given]
-    by_place = sorted(name for key, name in known.items() if key.endswith(f"/{given}"))
+    by_place = sorted({name for key, name in known.items() if key.endswith(f"/{given}")})
+    by_place = [name for name in by_place if name.lower().endswith(f"/{given}")] or by_place
     if len(by_place) == 1:
         return by_place[0]
     if not known:
@@ -56,8 +63,24 @@ def zone_or_utc(name: str) -> tzinfo:
 
 @cache
 def _known() -> dict[str, str]:
-    """By lower case. Not the old names, as EST: some mislead, and Debian 13 has left them out."""
-    regions = {"Africa", "America", "Antarctica", "Arctic", "Asia", "Atlantic", "Australia"}
-    regions |= {"Europe", "Indian", "Pacific"}
-    names = (name for name in available_timezones() if name.partition("/")[0] in regions)
-    return {name.lower(): name for name in names}
+    """Every name of the tz database, in lower case, with the name that is stored for it.
+
+    Debian 13 ships the files of old names such as US/Eastern in a separate package. They are stored
+    as the zone they link to, so that every node of the cluster can load the zone.
+    """
+    links, installed = _links(), available_timezones() - {"localtime"}
+    known = {name.lower(): name for name in installed}
+    for name, target in links.items():
+        current = name in installed and name.partition("/")[0] in _REGIONS
+        if not current and target in installed:
+            known[name.lower()] = "UTC" if target == "Etc/UTC" else target
+    return known
+
+
+def _links() -> dict[str, str]:
+    """The aliases in the database's source file, each with its zone."""
+    for directory in TZPATH:
+        with suppress(OSError):
+            lines = map(str.split, Path(directory, "tzdata.zi").read_text("utf-8").splitlines())
+            return {words[2]: words[1] for words in lines if len(words) == 3 and words[0] == "L"}
+    return {}

@@ -65,7 +65,7 @@ def test_time_zones() -> None:
     assert list(map(zone_name, typed)) == ["UTC", "UTC", "Europe/Berlin", "America/New_York"]
     with pytest.raises(SpellingError, match=r"like Europe/Berlin$"):
         zone_name("Europe/Berln")
-    for text in ("EST", "CEST", "+02:00", "localtime", "../UTC"):
+    for text in ("CEST", "+02:00", "localtime", "../UTC"):
         with pytest.raises(SpellingError, match="says when summer time is"):
             zone_name(text)
 
