@@ -15,6 +15,7 @@
     restore_new_name: ""
     restore_replace: false
     restore_keep_identity: false # the UUID and the addresses of a VM that is gone
+    restore_drop_labels: [] # keys of labels that the VM does not get; "*" stands for all
     restore_start: true
     restored_name: "{{ restore_new_name or restore_vm }}"
   module_defaults:
@@ -80,6 +81,7 @@
         new_name: "{{ restore_new_name }}"
         replace: "{{ restore_replace }}"
         keep_identity: "{{ restore_keep_identity }}"
+        drop_labels: "{{ restore_drop_labels }}"
         start: "{{ restore_start }}"
       register: restored
 

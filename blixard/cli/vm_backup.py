@@ -24,7 +24,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_bytes
 from blixard.model.vm import Power, Vm, WaitCondition
-from blixard.model.vm_backup import VmBackup, VmBackupStore
+from blixard.model.vm_backup import ALL_LABELS, VmBackup, VmBackupStore
 
 
 class _CreatingGroup(TyperGroup):
@@ -215,6 +215,9 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
         replace=True,
         networks=arguments["network"] or (),
         dry_run=True,
+        **_label_options(
+            arguments["label"], arguments["drop_label"], no_labels=arguments["no_labels"]
+        ),
         **{option: arguments[option] for option in options},
     )
 
@@ -263,6 +266,17 @@ async def restore(
             help="The network of its cards; repeated, that of each in turn. Default: as before.",
         ),
     ] = None,
+    label: Annotated[
+        list[str] | None,
+        typer.Option("--label", metavar="KEY=VALUE", help="Set a label on the VM; repeatable."),
+    ] = None,
+    drop_label: Annotated[
+        list[str] | None,
+        typer.Option("--drop-label", metavar="KEY", help="Omit a label of the backup; repeatable."),
+    ] = None,
+    no_labels: Annotated[
+        bool, typer.Option("--no-labels", help="Omit all labels of the backup.")
+    ] = False,
     store: Store = "",
     node: Node = "",
     tenant: Annotated[
@@ -293,6 +307,7 @@ async def restore(
         power=Power.RUNNING if start else Power.STOPPED,
         tenant=tenant,
         dry_run=dry_run,
+        **_label_options(label, drop_label, no_labels=no_labels),
     )
     session.vm = vm.spec.name
     if dry_run:
@@ -302,6 +317,13 @@ async def restore(
     goal = WaitCondition.RUNNING if start else WaitCondition.DEFINED
     vm = await settled(session, vm, goal, wait, patience)
     session.result(vm, f"{session.vm} is restored from backup {used}", vm_line(vm))
+
+
+def _label_options(
+    label: list[str] | None, drop_label: list[str] | None, *, no_labels: bool
+) -> dict[str, Any]:
+    dropped = [ALL_LABELS] if no_labels else drop_label or []
+    return {"new_labels": mapping(label, "--label"), "drop_labels": dropped}
 
 
 async def _restored(session: Session, name: str, **options: Any) -> tuple[Vm, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 
 from msgspec import UNSET, UnsetType
@@ -11,11 +12,13 @@ from msgspec import UNSET, UnsetType
 from blixard.model.base import Value
 from blixard.model.errors import invalid
 from blixard.model.rule import Rule
-from blixard.model.validate import shown
+from blixard.model.validate import SPEC, shown
 
 ID_PATTERN = r"[0-9]{8}-[0-9]{6}-[0-9a-f]{8}"
 IDS_MAX = 1000
 """In one request."""
+ALL_LABELS = "*"
+"""As a key to drop: all labels of the backup."""
 
 
 class VmBackup(Value, frozen=True):
@@ -74,6 +77,18 @@ def backup_id(at_ms: int, unique: str) -> str:
     return f"{when:%Y%m%d-%H%M%S}-{hashlib.sha256(unique.encode()).hexdigest()[:8]}"
 
 
+def relabelled(
+    labels: Mapping[str, str], new: Mapping[str, str], drop: Collection[str]
+) -> dict[str, str]:
+    """The labels of a restored VM: the backup's without the keys in `drop`, plus `new`."""
+    kept = {} if ALL_LABELS in drop else {key: labels[key] for key in labels if key not in drop}
+    return {**kept, **new}
+
+
+def _check_dropped(keys: tuple[str, ...], field: str) -> None:
+    SPEC["labels"].check({key: "" for key in keys if key != ALL_LABELS}, field)
+
+
 def _check_id(value: str, field: str) -> None:
     if not re.fullmatch(ID_PATTERN, value):
         example = "20270131-020000-5f3a9c01"
@@ -91,3 +106,4 @@ BACKUP_ID = Rule(_check_id, {"pattern": f"^{ID_PATTERN}$"})
 BACKUP_IDS = Rule(
     _check_ids, {"maxItems": IDS_MAX, "items": {"type": "string", **BACKUP_ID.keywords}}
 )
+DROPPED_LABELS = Rule(_check_dropped, {"items": {"type": "string", "minLength": 1}})

@@ -21,11 +21,13 @@ from blixard.model.operation import MigrationWay, PlannedWay
 from blixard.model.record import VmRecord
 from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
+from blixard.model.vm_backup import relabelled
 from blixard.model.vm_fields import differing
 from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
 from blixard.scheduler.vms import seen_power
 from blixard.security.policy import CLUSTER, Resource
-from blixard.services.about import current_vm, of
+from blixard.services.about import current_vm, of, of_backup
+from blixard.services.call import Call
 from blixard.state import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.handover import images_with
@@ -314,6 +316,18 @@ def _volume(way: str) -> Callable[[ClusterState, Any, str], Iterator[Action]]:
         yield Action(way, of(state.volumes[body.name]))
 
     return row
+
+
+def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
+    """What no policy may forbid for a call on backups. The permit is checked on their VMs."""
+    request = call.request
+    for backup in call.backups or ():
+        recorded = of_backup(backup)
+        yield Action(call.method.key, recorded, implied=True)
+        if isinstance(request, r.RestoreVmRequest):
+            labels = relabelled(backup.labels, request.new_labels, request.drop_labels)
+            if labels != backup.labels:  # otherwise a restore would remove a protecting label
+                yield Action("VmService/UpdateVm", recorded, implied=True)
 
 
 def images_given_out(state: ClusterState, request: Value) -> Iterable[Resource]:

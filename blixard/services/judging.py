@@ -11,8 +11,15 @@ from blixard.model.errors import BlixardError
 from blixard.model.requests import RestoreVmRequest
 from blixard.security import policy
 from blixard.security.policy import Resource
-from blixard.services.about import awaits_backups, images_used, of_backup, resources, uses_own_key
-from blixard.services.actions import NEW_VM, SEE_IMAGE, Action, actions, images_given_out
+from blixard.services.about import awaits_backups, images_used, resources, uses_own_key
+from blixard.services.actions import (
+    NEW_VM,
+    SEE_IMAGE,
+    Action,
+    actions,
+    backup_actions,
+    images_given_out,
+)
 from blixard.services.audit import record_denied
 from blixard.services.call import Call
 from blixard.services.core import Core
@@ -49,9 +56,7 @@ class Judging:
             check(state, principal, policy.Permission.READ, images, SEE_IMAGE)
         if judged and state.policies:
             given = [Action(SEE_IMAGE, one) for one in images_given_out(state, call.request)]
-            # A forbid also applies to the name and labels that a VM had when it was backed up.
-            recorded = dict.fromkeys(map(of_backup, call.backups or ()))
-            given += [Action(call.method.key, vm, implied=True) for vm in recorded]
+            given += backup_actions(state, call)
             self._judge.check_actions(state, principal, call.method.key, (), given)
         if isinstance(call.request, RestoreVmRequest) and call.request.host_is_off:
             try:  # it can make a VM run twice, so it takes the right to a failover

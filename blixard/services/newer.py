@@ -42,6 +42,8 @@ _FIELDS = {
     "delegated": c.TEAMS_LEVEL,
     "home": c.PLACEMENT_LEVEL,
     "from_snapshot": c.CLONING_LEVEL,
+    "new_labels": c.INTEGRITY_LEVEL,
+    "drop_labels": c.INTEGRITY_LEVEL,
 }
 _SPEC = {
     "autostart": c.AUTOSTART_LEVEL,

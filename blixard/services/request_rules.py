@@ -33,7 +33,7 @@ from blixard.model.validate import (
     line,
 )
 from blixard.model.vm import Power, WaitCondition
-from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS
+from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS
 from blixard.model.vm_fields import BY_NAME
 from blixard.scheduler.several import AT_ONCE_MAX
 from blixard.services import audit_search, image_sources
@@ -221,6 +221,8 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
         "new_name": optional(VM_NAME),
         "networks": NETWORKS,
         "power": _NEW_POWER,
+        "new_labels": v.SPEC["labels"],
+        "drop_labels": DROPPED_LABELS,
     },
     r.ListVmBackupStoresRequest: _NODE,
     r.InitVmBackupStoreRequest: {**_STORE, **_NODE},

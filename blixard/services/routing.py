@@ -145,9 +145,9 @@ class Router:
     async def _stream_elsewhere(self, call: Call) -> AsyncGenerator[Value, None]:
         to = 0 if self._alone() else await self._holder(call, call.method.where)
         if to:
-            items = self._pipeline.paced(
-                call, self._peers.stream(to, self._pipeline.admit(call).call)
-            )
+            admitted = self._pipeline.admit(call).call
+            check_known(self._core.state, call)  # an older node would ignore newer fields
+            items = self._pipeline.paced(call, self._peers.stream(to, admitted))
         else:
             items = self._pipeline.stream(call)
         async with aclosing(items):

@@ -23,10 +23,11 @@ from blixard.model.record import Outcome, VmRecord
 from blixard.model.secret import user_data_of
 from blixard.model.validate import shown
 from blixard.model.vm import VmSpec
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, relabelled
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL
 from blixard.security import secretbox
 from blixard.services import views
+from blixard.services.about import current_vm, labels_of
 from blixard.services.arrivals import Arrivals
 from blixard.services.backup_selection import select, unusable
 from blixard.services.core import Core, Decision, Request
@@ -56,6 +57,7 @@ class RestoreService:
         ctx, backup, warnings = await select(
             ctx, request.store, request.name, request.backup, overwrites=target
         )
+        warnings += _label_warnings(ctx.core, request, backup, target)
         fence = await fence_for_restore(ctx, request)
         restore = partial(self._restore, ctx, request, backup, fence, target)
         items = watched(restore, name=f"restore {backup.name}", total_bytes=0)
@@ -84,6 +86,8 @@ class RestoreService:
             if replace(found.backup, store=backup.store) != backup:
                 raise Damaged("was changed meanwhile")
             spec = replace(_spec(found), user_data=await _user_data(core, request, found))
+            labels = relabelled(spec.labels, request.new_labels, request.drop_labels)
+            spec = replace(spec, labels=labels)
             _check_same_target(core, request, target)
             back = Return(ctx, request, Manifest(backup, found.body), spec, fence)
             foreseen = ctx.rehearse(back.decide(core.state)).vms[back.uuid]
@@ -110,6 +114,26 @@ async def _bring(ctx: Request, back: Return, unpacking: Unpacking) -> Outcome:
         )
     assert outcome is not None, "there is always something to do"
     return outcome
+
+
+def _label_warnings(
+    core: Core, request: r.RestoreVmRequest, backup: VmBackup, target: VmRecord | None
+) -> tuple[str, ...]:
+    """Warn if a VM other than the original inherits labels: selectors then match that VM too."""
+    name = request.new_name or request.name
+    if target is not None:
+        is_original = target.uuid == backup.uuid
+    else:
+        succeeds_it = name == backup.name and current_vm(core.state, backup.uuid) is None
+        is_original = request.keep_identity or succeeds_it
+    inherited = relabelled(backup.labels, {}, (*request.drop_labels, *request.new_labels))
+    if is_original or not inherited:
+        return ()
+    return (
+        f"VM {name} keeps the backup's labels {', '.join(labels_of(inherited))}: schedules, "
+        "inventory groups and VM sets that select by them include it, and a set with purge deletes "
+        "it. To avoid that, drop or set labels in the restore",
+    )
 
 
 def _check_same_target(core: Core, request: r.RestoreVmRequest, target: VmRecord | None) -> None:

@@ -102,6 +102,25 @@ async def test_in_place(node: InProcessNode) -> None:
     assert not (await back_up(node)).incremental
 
 
+async def test_labels_are_set_dropped_or_kept_with_a_warning(node: InProcessNode) -> None:
+    await node.apply(labels={"team": "shop", "set": "web"})
+    await back_up(node)
+    cases: list[tuple[dict[str, Any], dict[str, str], str]] = [
+        ({}, {"team": "shop", "set": "web"}, "set=web, team=shop"),
+        ({"drop_labels": ("set", "absent")}, {"team": "shop"}, "team=shop"),
+        ({"new_labels": {"set": "rescue"}}, {"team": "shop", "set": "rescue"}, "team=shop"),
+        ({"drop_labels": ("*",), "new_labels": {"a": "b"}}, {"a": "b"}, ""),
+    ]
+    for number, (how, labels, kept) in enumerate(cases):
+        last = await restore(node, new_name=f"copy{number}", **how)
+        assert node.vm(f"copy{number}").spec.labels == labels
+        warned = [text.partition(" labels ")[2].partition(":")[0] for text in last.warnings]
+        assert "".join(warned) == kept
+    for field, value in (("new_labels", {"a b": ""}), ("drop_labels", ("set=web",))):
+        error = await refusal(restore(node, new_name="bad", **{field: value}))
+        assert (error.code, error.field.partition(".")[0]) == (Code.INVALID_ARGUMENT, field)
+
+
 async def test_snapshots_are_not_lost_unasked(node: InProcessNode) -> None:
     await back_up(node)
     await stop(node)
@@ -236,6 +255,7 @@ async def test_quotas_count_what_is_new(node: InProcessNode) -> None:
     [
         ("VmService/CreateVm", {"new_name": "web2"}),
         ("VmService/StartVm", {"new_name": "web2", "power": Power.RUNNING}),
+        ("VmService/UpdateVm", {"new_name": "web2", "drop_labels": ("team",)}),
         ("VmService/DeleteVm", {"replace": True}),
         ("VolumeService/DeleteVolume", {"replace": True}),
     ],

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 
 from blixard.client.calls.base import Calls, present
@@ -87,6 +87,8 @@ class VmBackupCalls(Calls):
         dry_run: bool = False,
         host_is_off: bool = False,
         from_node: str = "",
+        new_labels: Mapping[str, str] | None = None,
+        drop_labels: Sequence[str] = (),
         progress: Progress | None = None,
         on_backup: Callable[[str], None] | None = None,
     ) -> Vm:
@@ -95,7 +97,8 @@ class VmBackupCalls(Calls):
         It is a new VM, called `new_name` or as before; `keep_identity` gives it the old UUID, MACs
         and addresses. With `replace`, a VM of that name which is off gets the disks and the
         definition instead. `wait_vm` tells when it is made. `on_backup` is called with the id of
-        the backup that was used.
+        the backup that was used. The VM gets the backup's labels without the keys in `drop_labels`
+        (``*``: all), plus `new_labels`.
 
         :param host_is_off: with `replace`: the VM's host is off, and the VM comes back on `node`.
         :param from_node: the node of that host; a VM that is on another one is not replaced.
@@ -115,6 +118,8 @@ class VmBackupCalls(Calls):
             dry_run=dry_run,
             host_is_off=host_is_off,
             from_node=from_node,
+            new_labels=dict(new_labels or {}),
+            drop_labels=tuple(drop_labels),
         )
         vm = None
         async with aclosing(self._items(request, r.RestoreVmProgress)) as items:

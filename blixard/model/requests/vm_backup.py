@@ -102,6 +102,9 @@ class RestoreVmRequest(Value, frozen=True):
 
     `host_is_off`, with `replace`: the host of the VM to replace is off, and the VM comes back on
     `node`. `from_node` names that host; the restore is refused if the VM is on another one.
+
+    The VM gets the backup's labels without the keys in `drop_labels` (``*``: all), plus
+    `new_labels`.
     """
 
     name: str = ""
@@ -118,6 +121,8 @@ class RestoreVmRequest(Value, frozen=True):
     dry_run: bool = False
     host_is_off: bool = False
     from_node: str = ""
+    new_labels: dict[str, str] = {}
+    drop_labels: tuple[str, ...] = ()
 
 
 class RestoreVmProgress(Value, frozen=True):

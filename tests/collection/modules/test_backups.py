@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -155,3 +156,56 @@ def test_the_command_names_the_backup_that_it_restores(
     assert f"would be restored from backup {own}" in command(f"{replace} --dry-run")
     assert f"VM twin with those of backup {own} of twin for good?" in command(replace, 2)
     assert f"twin is restored from backup {own}" in command(f"{replace} --yes")
+
+
+def test_a_copy_without_the_label_of_a_set_survives_its_purge(
+    task: Task, backup: Task, command: Callable[..., str]
+) -> None:
+    declare = partial(
+        task, "vms", selector={"set": "books"}, purge=True, vms=[{"name": "books1", **SMALL}]
+    )
+    declare()
+    backup(name="books1")
+    restore = partial(backup, name="books1", state="restored")
+    assert "labels set=books" in restore(new_name="kept")["warnings"][0]
+    relabel = partial(restore, new_name="rescue", drop_labels=["set"], new_labels={"for": 1})
+    assert 'labels: {"for": "1"}' in relabel(check=True)["diff"]["after"]
+    assert not relabel()["warnings"]
+    assert "warning" not in command("vm backup restore books1 --name bare --no-labels --label a=b")
+    declare()
+    assert sorted(names(task)) == ["bare", "books1", "rescue"]
+
+
+def test_check_mode_before_a_first_run(task: Task, backup: Task) -> None:
+    selectors: list[dict[str, Any]] = [
+        {"name": "fresh1"},
+        {"labels": {"set": "fresh"}},
+        {"all": True},
+    ]
+    for selector in selectors:
+        planned = backup(check=True, **selector)
+        assert planned["changed"] and planned["warnings"]
+        assert "a new one" in planned["diff"]["after"]
+    for vm_exists in (False, True):
+        if vm_exists:
+            task("vm", name="fresh1", **SMALL)
+        for selector in (selectors[0], selectors[2]):
+            verified = backup(state="verified", check=True, **selector)
+            assert verified["warnings"] and not verified["changed"]
+        restored = backup(name="fresh1", state="restored", new_name="copy", check=True)
+        assert restored["changed"] and restored["warnings"] and restored["diff"]["after"]
+    backup(name="fresh1", state="verified", fails=True)
+    backup(name="fresh1", store="tape", check=True, fails=True)
+
+
+def test_check_mode_before_the_store_is_initialized(task: Task, backup: Task) -> None:
+    for name in ("web1", "web2"):
+        task("vm", name=name, **SMALL)
+    store = Path(task("backup_info", include=["stores"])["stores"][0]["path"])
+    away = store.rename(store.with_name("away"))
+    try:
+        assert backup(all=True, check=True)["changed"]
+        assert backup(name="web1", state="verified", check=True)["warnings"]
+        backup(name="web1", fails=True)
+    finally:
+        away.rename(store)

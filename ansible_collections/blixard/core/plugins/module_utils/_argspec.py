@@ -501,6 +501,8 @@ BACKUP = {
         from_node={"type": "str"},
         keep_identity={"type": "bool", "default": False},
         without_user_data={"type": "bool", "default": False},
+        new_labels={"type": "dict"},
+        drop_labels={"type": "list", "elements": "str"},
         **{option: _ARRIVING[option] for option in ("networks", "tenant", "start")},
         **_SOME_VMS,
         **_STORE,

@@ -28,7 +28,7 @@ _OF_STATE = {
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "new_name", "replace", "keep_identity", "without_user_data"),
-        *("networks", "tenant", "start", "host_is_off", "from_node"),
+        *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels"),
     ),
     "initialized": ("node",),
 }
@@ -43,7 +43,40 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
             raise ApiError("invalid_argument", f"has no effect with state={state}", field=option)
     steps = {"present": _take, "absent": _delete, "verified": _verify, "restored": _restore, "initialized": _init}
     with naming({"backups": "backup", "spec.name": "new_name", "power": "start"}):
-        return steps[state](client, params, check_mode)
+        try:
+            return steps[state](client, params, check_mode)
+        except ApiError as error:
+            if not check_mode or not _an_earlier_task_may_fix(client, params, error):
+                raise
+            return _assumed(params, error.for_task())
+
+
+def _an_earlier_task_may_fix(client: Client, params: dict, error: ApiError) -> bool:
+    """Whether the error is about a VM, a backup or a store that a first run of the playbook would create."""
+    if params["state"] in ("absent", "initialized"):
+        return False
+    if error.field == "name":  # failed_precondition: only an earlier VM with this name has backups
+        return error.code in ("not_found", "failed_precondition")
+    if error.field != "store":
+        return False
+    stores = [store for store in _stores(client, params) if (params["store"] or store["name"]) == store["name"]]
+    return len(stores) == 1 and not stores[0]["id"]
+
+
+def _assumed(params: dict, missing: str) -> dict:
+    """The result in check mode of a task whose VM, backup or store does not exist yet."""
+    selected = params["name"] or ",".join(f"{key}={value}" for key, value in (params["labels"] or {}).items()) or "all"
+    result = {"warnings": [f"{missing}. Check mode takes it that a task before this one brings that"]}
+    if params["state"] == "verified":
+        return dict(result, changed=False, backups=[], failures={}, msg="no backup to verify yet")
+    if params["state"] == "present":
+        shown = diff("backups", None, lines([{"name": selected, "id": "a new one"}]))
+        taken = [params["name"]] if params["name"] else []
+        msg = f"backups of {selected} would be taken"
+        return dict(result, changed=True, backups=[], taken=taken, failures={}, diff=shown, msg=msg)
+    subject = f"vm {params['new_name'] or selected}"
+    shown = diff(subject, None, {"disks": f"as in the newest backup of {selected}"})
+    return dict(result, changed=True, vm=None, restored="", diff=shown, msg=f"{subject} would be restored")
 
 
 def info(client: Client, params: dict) -> dict:
@@ -77,12 +110,9 @@ def lines(backups: Iterable[dict]) -> str:
 
 
 def _take(client: Client, params: dict, check_mode: bool) -> dict:
-    try:
-        vms = _chosen(client, params)
-    except ApiError as error:
-        if not check_mode:
-            raise
-        return dict(error.foreseen(f"backups of {params['name']}"), backups=[], taken=[], failures={})
+    vms = _chosen(client, params)
+    if check_mode and not vms:
+        return _assumed(params, "no VM matches")
     outcomes = _node_by_node(client, params, vms, check_mode)
     failed = {name: one for name, one in outcomes.items() if isinstance(one, ApiError)}
     done = {name: one for name, one in outcomes.items() if name not in failed}
@@ -101,6 +131,8 @@ def _take(client: Client, params: dict, check_mode: bool) -> dict:
     }
     if not vms:
         result["warnings"].append("no VM matches, so nothing is backed up")
+    if check_mode and failed and all(_an_earlier_task_may_fix(client, params, error) for error in failed.values()):
+        return _assumed(params, next(iter(failed.values())).for_task())
     if len(vms) > 1 and failed:
         said = "; ".join(f"{name}: {text}" for name, text in result["failures"].items())
         code = next(iter(failed.values())).code
@@ -190,6 +222,8 @@ def _verify(client: Client, params: dict, check_mode: bool) -> dict:
     )
     failures = {one["backup"]["id"]: one["problem"] for one in verdicts if one["problem"]}
     result = {"changed": False, "backups": [one["backup"] for one in verdicts], "failures": failures}
+    if not verdicts and check_mode:
+        return _assumed(params, "there is no backup to verify")
     if not verdicts:
         raise ApiError("not_found", "there is no backup to verify").after(result)
     if failures:
@@ -214,6 +248,8 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         request.update(host_is_off=params["host_is_off"], from_node=params["from_node"])
     request.update({option: params[option] or "" for option in ("name", "new_name", "tenant")})
     request.update({option: params[option] for option in ("replace", "keep_identity", "without_user_data")})
+    if params["new_labels"] or params["drop_labels"]:  # Blixard 0.10.0 refuses these fields, even if they are empty
+        request.update(new_labels=text_map("new_labels", params["new_labels"]), drop_labels=params["drop_labels"] or [])
     request["power"] = "running" if params["start"] else "stopped"
     try:
         last = client.final("VmService/RestoreVm", request, SILENCE_SECONDS)
@@ -229,7 +265,11 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         "changed": True,
         "vm": last["vm"],
         "restored": last["backup"],
-        "diff": diff(f"vm {name}", old and {"disks": "as they are"}, {"disks": f"as in backup {last['backup']}"}),
+        "diff": diff(
+            f"vm {name}",
+            old and {"disks": "as they are", "labels": old["spec"]["labels"]},
+            {"disks": f"as in backup {last['backup']}", "labels": last["vm"]["spec"]["labels"]},
+        ),
         "msg": f"vm {name} {'would be restored' if check_mode else 'restored'} from backup {last['backup']}",
         "warnings": last["warnings"],
     }

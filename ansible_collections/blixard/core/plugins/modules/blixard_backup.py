@@ -16,6 +16,8 @@ description:
   - The nodes take their backups side by side, one at a time each. A VM that fails stops no other, and fails the task
     in the end.
   - An option that does not go with O(state) is refused.
+  - In check mode a missing VM, backup or initialized store gives a warning and no failure, because an earlier task may
+    create it.
 options:
   state:
     description:
@@ -74,6 +76,16 @@ options:
     description: Restore it without its user-data, as on a cluster that lacks the key to that.
     type: bool
     default: false
+  new_labels:
+    description: Labels to set on the restored VM, in addition to those of the backup.
+    type: dict
+  drop_labels:
+    description:
+      - Keys of the backup's labels that the restored VM does not get. V(*) stands for all of them.
+      - A copy that keeps labels matches the same selectors as the original. M(blixard.core.blixard_vms) with
+        O(blixard.core.blixard_vms#module:purge) would delete it, so the task warns about the labels that a copy keeps.
+    type: list
+    elements: str
   networks:
     description: The networks of the restored VM's cards, one for each or one for all.
     type: list
@@ -138,6 +150,8 @@ EXAMPLES = r"""
     name: web1
     state: restored
     new_name: web1-check
+    drop_labels: ["*"]
+    new_labels: {purpose: check}
     start: true
 
 - name: Stop the VM
