@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Annotated
 
 import typer
@@ -12,7 +12,7 @@ from blixard.cli.options import command
 from blixard.cli.session import Session
 from blixard.cli.tables import table
 from blixard.cli.values import size_mib
-from blixard.model.governing import Amounts, TenantQuota
+from blixard.model.governing import Amounts, BackupAmounts, TenantQuota
 from blixard.model.sizes import format_bytes, format_mib
 
 app = typer.Typer(help="Limit what tenants may have.")
@@ -36,17 +36,27 @@ async def set_(
     memory: Size = None,
     disk: Size = None,
     images: Count = None,
+    backups: Count = None,
+    backup_size: Size = None,
 ) -> None:
     """Change a tenant's limits; those that are not given stay. What it has already stays too.
+
+    --backups and --backup-size apply to each store. A backup counts with the size of its disks.
 
     Example: blixard quota set acme --vms 20 --vcpus 64 --memory 256GiB --disk 2TiB
     """
     given = {"vms": vms, "vcpus": vcpus, "memory_mib": memory, "disk_mib": disk, "images": images}
     changes = {name: value for name, value in given.items() if value is not None}
-    if not changes:
+    given = {"backups": backups, "backup_mib": backup_size}
+    backup_changes = {name: value for name, value in given.items() if value is not None}
+    if not changes and not backup_changes:
         raise typer.BadParameter("say what to limit", param_hint="--vms, --vcpus, --memory ...")
-    limits = replace((await session.client.quota(tenant)).limits, **changes)
-    reply = await session.client.set_quota(tenant, limits)
+    quota = await session.client.quota(tenant)
+    reply = await session.client.set_quota(
+        tenant,
+        replace(quota.limits, **changes),
+        backup_limits=replace(quota.backup_limits, **backup_changes) if backup_changes else None,
+    )
     session.result(reply, f"the quota of {tenant} is {'set' if reply.changed else 'as it was'}")
 
 
@@ -71,16 +81,21 @@ async def remove(session: Session, tenant: Tenant) -> None:
     session.result({"tenant": tenant}, f"{tenant} has no quota now")
 
 
-def _table(quotas: Iterable[TenantQuota]) -> str:
-    headers = ("TENANT", "VMS", "VCPUS", "MEMORY", "DISK", "IMAGES")
-    return table(headers, ((one.tenant, *_row(one.used, one.limits)) for one in quotas))
+def _table(quotas: Sequence[TenantQuota]) -> str:
+    headers = ["TENANT", "VMS", "VCPUS", "MEMORY", "DISK", "IMAGES"]
+    rows = [[quota.tenant, *_row(quota.used, quota.limits)] for quota in quotas]
+    if any(quota.backup_limits != BackupAmounts() for quota in quotas):
+        headers += ["BACKUPS", "BACKUP SIZE"]
+        for row, quota in zip(rows, quotas, strict=True):
+            row.extend(_row(quota.backup_used, quota.backup_limits))
+    return table(headers, rows)
 
 
-def _row(used: Amounts, limits: Amounts) -> Iterable[str]:
-    for name in Amounts.__struct_fields__:
+def _row(used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts) -> Iterable[str]:
+    for name in limits.__struct_fields__:
         shown = _size if name.endswith("_mib") else str
-        have, most = getattr(used, name), getattr(limits, name)
-        yield f"{shown(have)} of {shown(most)}" if most else shown(have)
+        have, most = "" if used is None else shown(getattr(used, name)), getattr(limits, name)
+        yield f"{have or '?'} of {shown(most)}" if most else have
 
 
 def _size(mib: int) -> str:

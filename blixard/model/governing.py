@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 
 POLICY_BYTES_MAX = 16 * 1024
@@ -42,17 +44,34 @@ class Amounts(Value, frozen=True):
     images: int = 0
 
 
+class BackupAmounts(Value, frozen=True):
+    """The backups that a tenant has, or may have, in one store. In a limit 0 means no limit.
+
+    `backup_mib` is the total size of the disks in these backups.
+    """
+
+    backups: int = 0
+    backup_mib: int = 0
+
+
 class QuotaRecord(Value, frozen=True):
     """A tenant's quota in the replicated state."""
 
     tenant: str
     limits: Amounts
+    backup_limits: BackupAmounts | UnsetType = UNSET
 
 
 class TenantQuota(Value, frozen=True):
-    """A tenant's limits, and what it uses now. Without `own` the limits are the default ones."""
+    """A tenant's limits, and what it uses now. Without `own` the limits are the default ones.
+
+    `backup_used` is None without a backup limit, in the reply to a change, and if a store does not
+    answer.
+    """
 
     tenant: str = ""
     limits: Amounts = Amounts()
     used: Amounts = Amounts()
     own: bool = False
+    backup_limits: BackupAmounts = BackupAmounts()
+    backup_used: BackupAmounts | None = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.base import Value
-from blixard.model.governing import Amounts, Policy, TenantQuota
+from blixard.model.governing import Amounts, BackupAmounts, Policy, TenantQuota
 
 
 class ListPoliciesRequest(Value, frozen=True):
@@ -45,10 +45,14 @@ class CheckPolicyReply(Value, frozen=True):
 
 
 class SetTenantQuotaRequest(Value, frozen=True):
-    """`limits` replace those that there are; 0 means as much as there is."""
+    """`limits` replace those that there are; 0 means as much as there is.
+
+    Without `backup_limits` the tenant's backup limits stay as they are.
+    """
 
     tenant: str = ""
     limits: Amounts = Amounts()
+    backup_limits: BackupAmounts | None = None
 
 
 class GetTenantQuotaRequest(Value, frozen=True):

@@ -244,7 +244,7 @@ def _drop_image(state: ClusterState, body: c.DropImage, called: str) -> Iterator
 
 
 def _put_quota(state: ClusterState, body: c.PutQuota, called: str) -> Iterator[Action]:
-    if body.quota.limits == Amounts():  # as much as there is
+    if body.quota.limits == Amounts() and body.quota.backup_limits is UNSET:  # no limit at all
         yield Action("QuotaService/RemoveTenantQuota", CLUSTER, implied=True)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.errors import invalid
-from blixard.model.governing import LIMIT_MAX, POLICY_BYTES_MAX, Amounts
+from blixard.model.governing import LIMIT_MAX, POLICY_BYTES_MAX, Amounts, BackupAmounts
 from blixard.model.rule import Rule, check_fields, or_empty
 from blixard.state.quotas import EVERY
 
@@ -35,3 +35,7 @@ AMOUNTS = dict.fromkeys(
     Amounts.__struct_fields__, Rule(_limit, {"minimum": 0, "maximum": LIMIT_MAX})
 )
 LIMITS = Rule(lambda value, field: check_fields(value, AMOUNTS, f"{field}."))
+BACKUP_AMOUNTS = dict.fromkeys(BackupAmounts.__struct_fields__, AMOUNTS["vms"])
+BACKUP_LIMITS = Rule(
+    lambda value, field: None if value is None else check_fields(value, BACKUP_AMOUNTS, f"{field}.")
+)

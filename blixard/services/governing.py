@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
 from blixard.aiokit.blocking import in_thread
 from blixard.model import command as c
 from blixard.model import governing_requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.governing import Policy, PolicyRecord, QuotaRecord, TenantQuota
+from blixard.model.governing import BackupAmounts, Policy, PolicyRecord, QuotaRecord, TenantQuota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
+from blixard.services import backup_quota
 from blixard.services.core import Decision, Request
 from blixard.state import quotas
 from blixard.state.cluster import ClusterState
@@ -70,11 +75,15 @@ class QuotaService:
         self, ctx: Request, request: r.SetTenantQuotaRequest
     ) -> r.TenantQuotaReply:
         """Replace a tenant's limits."""
-        quota = QuotaRecord(tenant=request.tenant, limits=request.limits)
 
         def decide(state: ClusterState) -> Decision:
             if request.tenant == quotas.EVERY:
                 ctx.check_level(c.DEFAULT_QUOTA_LEVEL)
+            quota = QuotaRecord(tenant=request.tenant, limits=request.limits)
+            backup_limits = request.backup_limits or quotas.backup_limits(state, request.tenant)
+            if backup_limits != BackupAmounts():
+                ctx.check_level(c.INTEGRITY_LEVEL)
+                quota = replace(quota, backup_limits=backup_limits)
             same = state.quotas.get(request.tenant) == quota
             return Decision(body=None if same else c.PutQuota(quota=quota))
 
@@ -91,7 +100,8 @@ class QuotaService:
             raise BlixardError(
                 Code.NOT_FOUND, f"there is no tenant {request.tenant}", field="tenant"
             )
-        return r.TenantQuotaReply(quota=_quota(ctx.core.state, request.tenant))
+        (quota,) = await _with_backup_usage(ctx, [request.tenant])
+        return r.TenantQuotaReply(quota=quota)
 
     async def list_tenant_quotas(
         self, ctx: Request, request: r.ListTenantQuotasRequest
@@ -100,7 +110,7 @@ class QuotaService:
         state, own = ctx.core.state, ctx.call.principal.tenants
         every = {quotas.EVERY} & set(state.quotas)
         names = own or quotas.tenants(state) | every
-        return r.ListTenantQuotasReply(quotas=tuple(_quota(state, name) for name in sorted(names)))
+        return r.ListTenantQuotasReply(quotas=await _with_backup_usage(ctx, sorted(names)))
 
     async def remove_tenant_quota(
         self, ctx: Request, request: r.RemoveTenantQuotaRequest
@@ -122,4 +132,16 @@ def _policy(record: PolicyRecord) -> Policy:
 def _quota(state: ClusterState, tenant: str) -> TenantQuota:
     limits = quotas.limits(state, tenant, state.level)
     used = quotas.used(state, tenant, state.level)
-    return TenantQuota(tenant=tenant, limits=limits, used=used, own=tenant in state.quotas)
+    return TenantQuota(
+        tenant=tenant,
+        limits=limits,
+        used=used,
+        own=tenant in state.quotas,
+        backup_limits=quotas.backup_limits(state, tenant),
+    )
+
+
+async def _with_backup_usage(ctx: Request, tenants: Sequence[str]) -> tuple[TenantQuota, ...]:
+    used = await backup_quota.usage(ctx.core, tenants)
+    state = ctx.core.state
+    return tuple(replace(_quota(state, name), backup_used=used.get(name)) for name in tenants)

@@ -42,6 +42,7 @@ _FIELDS = {
     "delegated": c.TEAMS_LEVEL,
     "home": c.PLACEMENT_LEVEL,
     "from_snapshot": c.CLONING_LEVEL,
+    "backup_limits": c.INTEGRITY_LEVEL,
     "new_labels": c.INTEGRITY_LEVEL,
     "drop_labels": c.INTEGRITY_LEVEL,
 }

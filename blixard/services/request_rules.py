@@ -405,7 +405,11 @@ REQUESTS: Mapping[type, Mapping[str, Rule]] = {
     g.SetPolicyRequest: {"name": VM_NAME, **_POLICY_TEXT},
     g.DeletePolicyRequest: {"name": VM_NAME},
     g.CheckPolicyRequest: _POLICY_TEXT,
-    g.SetTenantQuotaRequest: {**_QUOTA, "limits": governing.LIMITS},
+    g.SetTenantQuotaRequest: {
+        **_QUOTA,
+        "limits": governing.LIMITS,
+        "backup_limits": governing.BACKUP_LIMITS,
+    },
     g.GetTenantQuotaRequest: _QUOTA,
     g.RemoveTenantQuotaRequest: _QUOTA,
 }

@@ -26,6 +26,7 @@ from blixard.security.policy import Resource
 from blixard.security.principal import Principal
 from blixard.services.about import of, of_backup
 from blixard.services.actions import DELETE_BACKUPS, TAKE_BACKUP
+from blixard.services.backup_quota import QuotaExceededError, within_quota
 from blixard.services.core import Core, accepted
 from blixard.services.judge import Judge
 from blixard.services.vm_backup_keeping import backups_of, delete_backups
@@ -42,11 +43,22 @@ class ScheduledBackups:
 
     async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
         """Take the backup with that id; warnings."""
-        if (vm := self._core.state.vms.get(uuid)) is not None:
-            await self._check(schedule, TAKE_BACKUP, of(vm))
-        taken = await take_backup(
-            self._core, uuid, store=schedule.spec.store, backup_id=backup, schedule=schedule.name
-        )
+        if (vm := self._core.state.vms.get(uuid)) is None:
+            raise BlixardError(Code.NOT_FOUND, "the VM was deleted before its backup began")
+        await self._check(schedule, TAKE_BACKUP, of(vm))
+        try:
+            return await self._take(schedule, vm, backup)
+        except QuotaExceededError:
+            # Retention normally runs after a backup. Stricter rules must be able to free the quota.
+            await self.prune(schedule.name, uuid)
+            return await self._take(schedule, vm, backup)
+
+    async def _take(self, schedule: ScheduleRecord, vm: VmRecord, backup: str) -> tuple[str, ...]:
+        core, store = self._core, schedule.spec.store
+        async with within_quota(core, vm, store, backup, partial(_expiring, core, schedule, vm)):
+            taken = await take_backup(
+                core, vm.uuid, store=store, backup_id=backup, schedule=schedule.name
+            )
         return taken.warnings
 
     async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
@@ -137,6 +149,25 @@ async def retained(
             return [r.RetainedBackup(backup=own[key], kept_by=rules.get(key, ())) for key in own]
         async with core.backups.visit(schedule.spec.store) as visit:
             whole |= await visit.run(partial(_wholeness, backups=unseen))
+
+
+def _expiring(
+    core: Core, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
+) -> set[str]:
+    """The IDs of the backups that retention keeps now, and removes after one more backup.
+
+    These do not count against the quota, or a schedule that keeps as many backups as the quota
+    allows could never take another one.
+    """
+    cluster_id, now_ms = core.state.cluster_id, core.now_ms()
+    keep, zone = schedule.spec.keep, zone_or_utc(schedule.spec.time_zone)
+    dated = [
+        Dated(backup.id, backup.created_at_ms)
+        for backup in backups
+        if backup.uuid == vm.uuid and took(cluster_id, schedule, backup)
+    ]
+    after = kept([*dated, Dated("new", now_ms)], keep, now_ms, zone)
+    return kept(dated, keep, now_ms, zone).keys() - after.keys()
 
 
 def deletion(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBackups:

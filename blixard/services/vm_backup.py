@@ -27,6 +27,7 @@ from blixard.services.backup_access import (
     resolve,
     with_unreadable,
 )
+from blixard.services.backup_quota import within_quota
 from blixard.services.core import Decision, Request
 from blixard.services.importing import Finished, watched
 from blixard.services.pages import page
@@ -49,9 +50,15 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
     vm = core.vm(request.name)
 
     async def take(progress: Progress) -> Taken:
-        return await take_backup(
-            core, vm.uuid, store=request.store, backup_id=id_, full=request.full, progress=progress
-        )
+        async with within_quota(core, vm, request.store, id_):
+            return await take_backup(
+                core,
+                vm.uuid,
+                store=request.store,
+                backup_id=id_,
+                full=request.full,
+                progress=progress,
+            )
 
     try:
         async with aclosing(watched(take, name=f"back {vm.name} up", total_bytes=0)) as items:

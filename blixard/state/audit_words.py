@@ -8,7 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from blixard.model import command as c
-from blixard.model.governing import Amounts
+from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.record import ImageRecord, TokenRecord, VmRecord
@@ -163,7 +163,8 @@ def quota(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[s
         return ()
     old = before.quotas.get(body.quota.tenant)
     had = asdict(Amounts() if old is None else old.limits)
-    new = asdict(body.quota.limits)
+    had |= asdict((old and old.backup_limits) or BackupAmounts())
+    new = asdict(body.quota.limits) | asdict(body.quota.backup_limits or BackupAmounts())
     return tuple(f"{name}={limit}" for name, limit in new.items() if limit != had[name])
 
 

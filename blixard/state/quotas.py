@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.governing import QUOTAS_MAX, Amounts
+from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, QuotaRecord
 from blixard.model.record import VmRecord
 from blixard.model.taken import Taken, taken
 from blixard.model.tenant import DEFAULT, SHARED, stored
@@ -73,10 +73,21 @@ def limits(state: ClusterState, tenant: str, level: int) -> Amounts:
 
     :param level: that of the command that is judged by it.
     """
+    quota = _effective(state, tenant, level)
+    return _NOTHING if quota is None else quota.limits
+
+
+def backup_limits(state: ClusterState, tenant: str) -> BackupAmounts:
+    """As `limits`, for backups. The node that takes a backup enforces these, from the store."""
+    quota = _effective(state, tenant, state.level)
+    return BackupAmounts() if quota is None else quota.backup_limits or BackupAmounts()
+
+
+def _effective(state: ClusterState, tenant: str, level: int) -> QuotaRecord | None:
     quota = state.quotas.get(tenant)
     if quota is None and level >= c.DEFAULT_QUOTA_LEVEL and tenant not in {DEFAULT, SHARED}:
-        quota = state.quotas.get(EVERY)
-    return _NOTHING if quota is None else quota.limits
+        return state.quotas.get(EVERY)
+    return quota
 
 
 def used(state: ClusterState, tenant: str, level: int) -> Amounts:

@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[2]
 TABLE = "permissions/test_table.py::test_every_wire_decides_alike_and_right"
 ROLES = "security/test_policy.py::test_exactly_the_roles_of_the_table_hold_a_permission"
 OTHER_WAY = "permissions/test_actions.py::test_what_is_forbidden_cannot_be_had_another_way"
+BACKUP_QUOTA = "backups/test_quota.py::test_backups_are_limited_by_number_and_size"
 NAMING = "permissions/test_naming.py::test_a_forbid_applies_however_the_resource_is_named"
 NOT_SKIPPED = "permissions/test_naming.py::test_a_forbidden_backup_is_not_skipped_silently"
 SPEAKS = "services/test_policies.py::test_policies_speak_of_labels_nodes_and_the_time"
@@ -140,6 +141,15 @@ PROMISES = {
     "::test_a_copy_is_judged_by_what_it_is_made_of",
     "Who may not see an image": "permissions/test_actions.py"
     "::test_a_hash_does_not_give_what_a_policy_hides",
+    "Backups are limited by": BACKUP_QUOTA,
+    "with the full size of its disks": BACKUP_QUOTA,
+    "Backups of deleted VMs count": "backups/test_quota.py::test_which_backups_count",
+    "A schedule is limited too": "services/test_schedules.py"
+    "::test_a_schedule_rotates_at_the_quota_and_does_not_grow_beyond_it",
+    "the backups that it is still taking": "backups/test_quota.py"
+    "::test_concurrent_backups_of_a_node_do_not_exceed_the_limit",
+    "the usage in the fullest store": "collection/modules/test_backups.py"
+    "::test_backup_limits_are_declared_and_shown",
     "does not depend on how a request names": NAMING,
     "needs a permit for the backup's VM": "permissions/test_naming.py"
     "::test_a_permit_applies_however_a_backup_is_named",

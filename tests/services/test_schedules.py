@@ -29,7 +29,7 @@ from blixard.services import scheduled_backups
 from blixard.state.schedules import run_of
 from blixard.vm.fake import content
 from tests.support.node import OUTER, ROLES, InProcessNode
-from tests.support.vm_backups import back_up, disk, init, listed, store_of
+from tests.support.vm_backups import back_up, disk, init, limit_backups, listed, store_of
 
 HOUR = 3_600_000
 ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
@@ -340,3 +340,21 @@ async def test_a_backup_protected_by_its_recorded_label_does_not_stop_pruning(
     assert "policy night" in (await stands(node)).message
     with pytest.raises(BlixardError, match="a policy forbids"):
         await prune(node)
+
+
+async def test_a_schedule_rotates_at_the_quota_and_does_not_grow_beyond_it(
+    node: InProcessNode,
+) -> None:
+    await limit_backups(node, backups=2)
+    await put(node, all_vms=True, every_seconds=3600, keep=Retention(last=2))
+    _, *kept = await hours(node, range(1, 4))
+    assert await stored(node) == kept
+    await put(node, keep=Retention())
+    assert await hours(node, range(4, 5)) == kept[-1:]
+    assert "quota backups of tenant default is 2" in (await stands(node)).message
+    assert await stored(node) == kept
+    await limit_backups(node, backups=1)
+    await put(node, keep=Retention(last=1))
+    node.ahead_ms += HOUR
+    await node.until(lambda: node.state.runs[node.vm("web1").uuid][0].backup not in kept)
+    assert await stored(node) == [(await stands(node)).backup]

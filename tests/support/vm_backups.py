@@ -9,8 +9,10 @@ from typing import Any
 
 import pytest
 
+from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
+from blixard.model.governing import BackupAmounts
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.services.vm_backup_taking import take_backup
@@ -61,6 +63,11 @@ def _outer(fields: dict[str, Any]) -> dict[str, Any]:
 
 async def init(node: InProcessNode) -> None:
     await node.call("VmService/InitVmBackupStore", r.InitVmBackupStoreRequest())
+
+
+async def limit_backups(node: InProcessNode, tenant: str = "default", **limits: int) -> None:
+    request = g.SetTenantQuotaRequest(tenant=tenant, backup_limits=BackupAmounts(**limits))
+    await node.call("QuotaService/SetTenantQuota", request)
 
 
 async def with_known_backup(node: InProcessNode, name: str) -> None:

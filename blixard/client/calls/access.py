@@ -9,7 +9,7 @@ from blixard.client.calls.base import Calls, present
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role, Token
-from blixard.model.governing import Amounts, Policy, TenantQuota
+from blixard.model.governing import Amounts, BackupAmounts, Policy, TenantQuota
 from blixard.security import tokens
 
 
@@ -110,9 +110,14 @@ class AccessCalls(Calls):
         reply = await self._ask(g.GetTenantQuotaRequest(tenant=tenant), g.TenantQuotaReply)
         return present(reply.quota, "quota")
 
-    async def set_quota(self, tenant: str, limits: Amounts) -> g.TenantQuotaReply:
-        """Replace a tenant's limits; 0 means as much as there is."""
-        request = g.SetTenantQuotaRequest(tenant=tenant, limits=limits)
+    async def set_quota(
+        self, tenant: str, limits: Amounts, *, backup_limits: BackupAmounts | None = None
+    ) -> g.TenantQuotaReply:
+        """Replace a tenant's limits; 0 means as much as there is.
+
+        Without `backup_limits` the tenant's backup limits stay as they are.
+        """
+        request = g.SetTenantQuotaRequest(tenant, limits, backup_limits)
         return await self._ask(request, g.TenantQuotaReply)
 
     async def remove_quota(self, tenant: str) -> None:

@@ -12,7 +12,7 @@ from blixard.model.forward import FORWARD
 from blixard.model.rule import Rule
 from blixard.model.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
-from blixard.services.checks_governing import AMOUNTS
+from blixard.services.checks_governing import AMOUNTS, BACKUP_AMOUNTS
 from blixard.services.checks_images import IMAGE_RULES, PLACING
 from blixard.services.checks_placement import LIMITS
 from blixard.services.checks_schedules import RETENTION
@@ -45,6 +45,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "ImageRules": IMAGE_RULES,
     "PlacementRules": LIMITS,
     "Amounts": AMOUNTS,
+    "BackupAmounts": BACKUP_AMOUNTS,
     "BackupScheduleSpec": SCHEDULE,
     "Retention": RETENTION,
     **{request.__name__: rules for request, rules in REQUESTS.items()},

@@ -209,3 +209,21 @@ def test_check_mode_before_the_store_is_initialized(task: Task, backup: Task) ->
         backup(name="web1", fails=True)
     finally:
         away.rename(store)
+
+
+def test_backup_limits_are_declared_and_shown(
+    task: Task, backup: Task, command: Callable[..., str]
+) -> None:
+    quota = partial(task, "quota", tenant="default")
+    task("vm", name="web1", disk=64, **SMALL)
+    planned = quota(backups=1, backup_size="1GiB", check=True)
+    assert "backups: 1\nbackup_mib: 1024\n" in planned["diff"]["after"]
+    try:
+        assert [quota(backups=1, backup_size="1GiB")["changed"] for _ in range(2)] == [True, False]
+        assert quota(vms=9)["quota"]["backup_limits"] == {"backups": 1, "backup_mib": 1024}
+        backup(name="web1")
+        assert backup(name="web1", fails=True)["error"]["code"] == "resource_exhausted"
+        command("quota set default --backups 3")
+        assert "1 of 3 64 MiB of 1 GiB" in command("quota list")
+    finally:
+        quota(state="absent")

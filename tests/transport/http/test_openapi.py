@@ -123,7 +123,7 @@ def test_rules_name_fields_that_exist() -> None:
         assert field in SCHEMAS[name]["properties"], (cls, field)
     within = {"VmSpec", "NicSpec", "DiskSpec", "Placing", "ImageRules", "Amounts"}
     within |= {"PlacementRules", "PlacementSpec", "Forward", "Protect"}
-    within |= {"BackupScheduleSpec", "Retention"}
+    within |= {"BackupScheduleSpec", "Retention", "BackupAmounts"}
     assert {cls for cls, _ in RULES} - within <= set(classes)
 
 

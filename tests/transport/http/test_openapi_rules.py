@@ -11,7 +11,7 @@ from jsonschema import Draft202012Validator
 
 from blixard.model.errors import BlixardError
 from blixard.model.forward import Forward
-from blixard.model.governing import Amounts
+from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.placement import PlacementRules, PlacementSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
@@ -81,6 +81,7 @@ WITHIN = {
     "PlacementRules": ("SetPlacementRulesRequest", "rules"),
     "BackupScheduleSpec": ("SetBackupScheduleRequest", "spec"),
     "Amounts": ("SetTenantQuotaRequest", "limits"),
+    "BackupAmounts": ("SetTenantQuotaRequest", "backup_limits"),
 }
 """Where in a request another value is."""
 ODD = (
@@ -199,6 +200,7 @@ def texts() -> list[tuple[str, str, bool]]:
     values = (
         *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, Protect),
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, Retention),
+        BackupAmounts,
     )
     hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUESTS, *values)}
     found = [(name, field, hints[name][field]) for name, field in RULES]

@@ -555,6 +555,8 @@ QUOTA = {
         memory={"type": "str"},
         disk={"type": "str"},
         images={"type": "int"},
+        backups={"type": "int"},
+        backup_size={"type": "str"},
     )
 }
 

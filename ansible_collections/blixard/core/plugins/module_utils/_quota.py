@@ -13,6 +13,8 @@ from ansible_collections.blixard.core.plugins.module_utils._text import mib
 
 FIELDS = {"vms": "vms", "vcpus": "vcpus", "memory": "memory_mib", "disk": "disk_mib", "images": "images"}
 """Option of the module -> field of Amounts."""
+BACKUP_FIELDS = {"backups": "backups", "backup_size": "backup_mib"}
+"""Option of the module -> field of BackupAmounts."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -21,25 +23,34 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     quota = client.call("QuotaService/GetTenantQuota", tenant)["quota"]
     if "own" not in quota:
         raise ApiError("unsupported", "managing quotas needs Blixard 0.9.0 or later on the node")
-    before = quota["limits"] if quota["own"] else None
+    given, given_backups = _given(params, FIELDS), _given(params, BACKUP_FIELDS)
+    if given_backups and "backup_limits" not in quota:
+        raise ApiError("unsupported", "limiting backups needs a version of Blixard after 0.10.0 on the node")
+    wanted = {"limits": dict(quota["limits"], **given)}
+    if given_backups:
+        wanted["backup_limits"] = dict(quota["backup_limits"], **given_backups)
+    before = _shown(quota) if quota["own"] else None
     if params["state"] == "absent":
-        after = None
+        after, wanted = None, {}
     else:
-        given = _given(params)
-        after = dict(quota["limits"], **given) if given else before
+        after = _shown(dict(quota, **wanted)) if given or given_backups else before
     result = change(f"quota of {params['tenant']}", before, after, check_mode)
     if not result["changed"] or check_mode:
-        return dict(result, quota=dict(quota, limits=after or quota["limits"], own=after is not None))
+        return dict(result, quota=dict(quota, own=after is not None, **wanted))
     if after is None:
         reply = client.call("QuotaService/RemoveTenantQuota", tenant)
     else:
-        reply = client.call("QuotaService/SetTenantQuota", dict(tenant, limits=after))
+        reply = client.call("QuotaService/SetTenantQuota", dict(tenant, **wanted))
     return dict(result, quota=reply["quota"], warnings=reply["warnings"])
 
 
-def _given(params: dict) -> dict:
+def _shown(quota: dict) -> dict:
+    return dict(quota["limits"], **{field: limit for field, limit in quota.get("backup_limits", {}).items() if limit})
+
+
+def _given(params: dict, fields: dict) -> dict:
     limits = {}
-    for option, field in FIELDS.items():
+    for option, field in fields.items():
         if params[option] is not None:
             limits[field] = mib(option, params[option]) if field.endswith("_mib") else params[option]
             if limits[field] < 0:

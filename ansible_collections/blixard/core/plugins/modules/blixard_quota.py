@@ -42,6 +42,12 @@ options:
   images:
     description: Number of images.
     type: int
+  backups:
+    description: Number of backups in each backup store.
+    type: int
+  backup_size:
+    description: Total size of the disks in the backups of each store, in MiB or with a unit, as V(10TiB).
+    type: str
 attributes:
   check_mode:
     support: full
@@ -90,6 +96,13 @@ quota:
       sample: {vms: 20, vcpus: 0, memory_mib: 65536, disk_mib: 0, images: 0}
     used:
       description: What it uses, with the same keys.
+      type: dict
+    backup_limits:
+      description: The limits for each backup store.
+      type: dict
+      sample: {backups: 100, backup_mib: 0}
+    backup_used:
+      description: What it uses in its fullest store. Null without a backup limit, after a change, and if unknown.
       type: dict
 msg:
   description: A short summary.
