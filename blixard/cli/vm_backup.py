@@ -203,23 +203,21 @@ async def prune(session: Session, store: Store = "", node: AskedNode = "") -> No
     session.result(reply, _freed(reply))
 
 
+_NOT_IN_REQUEST = {"network", "label", "drop_label", "no_labels", "start", "wait", "patience"}
+"""The arguments of `restore` that the client's `restore_vm` does not take under the same name."""
+
+
 async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
     """Have a dry run select the backup, so that the restore uses the backup that was confirmed."""
     arguments["new_name"] = arguments["new_name"] or arguments["name"]
     if arguments["backup"]:
         return
-    options = ("store", "node", "new_name", "keep_identity", "without_user_data", "tenant")
-    _, arguments["backup"] = await _restored(
-        session,
-        arguments["name"],
-        replace=True,
-        networks=arguments["network"] or (),
-        dry_run=True,
-        **_label_options(
-            arguments["label"], arguments["drop_label"], no_labels=arguments["no_labels"]
-        ),
-        **{option: arguments[option] for option in options},
+    options = {key: value for key, value in arguments.items() if key not in _NOT_IN_REQUEST}
+    options |= _label_options(
+        arguments["label"], arguments["drop_label"], no_labels=arguments["no_labels"]
     )
+    options |= {"networks": arguments["network"] or (), "dry_run": True}
+    _, arguments["backup"] = await _restored(session, **options)
 
 
 @command(
@@ -339,6 +337,52 @@ async def _restored(session: Session, name: str, **options: Any) -> tuple[Vm, st
             raise Failed(error, hint) from error
         raise
     return vm, used[-1]
+
+
+@command(app, "restore-disk")
+async def restore_disk(
+    session: Session,
+    name: Name,
+    volume: Annotated[str, typer.Option("--to", metavar="VOLUME", help="Name of the new volume.")],
+    backup: Annotated[str, typer.Argument(metavar="[ID]", help="Default: its newest backup.")] = "",
+    disk: Annotated[
+        str,
+        typer.Option(
+            "--disk", metavar="VOLUME", help="A volume in the backup. Default: root disk."
+        ),
+    ] = "",
+    store: Store = "",
+    node: Node = "",
+    tenant: Annotated[
+        str, typer.Option(metavar="TENANT", help="Tenant of the volume. Default: the backup's.")
+    ] = "",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Check, and create nothing.")] = False,
+) -> None:
+    """Restore one disk of a backup into a new volume.
+
+    The VM is not changed. Attach the volume to a VM to get single files back.
+
+    Example: blixard vm backup restore-disk web1 --disk data --to rescue
+    """
+    with transferring(name, quiet=session.settings.quiet) as report:
+        last = await session.client.restore_vm_disk(
+            name,
+            volume,
+            disk=disk,
+            backup=backup,
+            store=store,
+            node=node,
+            tenant=tenant,
+            dry_run=dry_run,
+            progress=report,
+        )
+    assert last.volume is not None
+    source = f"volume {disk}" if disk else "the root disk"
+    session.result(
+        last.volume,
+        f"volume {volume} {'would be' if dry_run else 'is'} restored on {last.volume.node} from "
+        f"{source} in backup {last.backup}",
+    )
 
 
 @command(app, "stores")

@@ -124,6 +124,7 @@ class Client:
     verify_vm_backups = _iterating(AsyncClient.verify_vm_backups)
     delete_vm_backups = _blocking(AsyncClient.delete_vm_backups)
     restore_vm = _blocking(AsyncClient.restore_vm)
+    restore_vm_disk = _blocking(AsyncClient.restore_vm_disk)
     vm_backup_stores = _blocking(AsyncClient.vm_backup_stores)
     init_vm_backup_store = _blocking(AsyncClient.init_vm_backup_store)
     delete_vm = _blocking(AsyncClient.delete_vm)

@@ -409,6 +409,17 @@ METHODS: tuple[Method, ...] = (
     ),
     _row(
         _VM,
+        "RestoreVmDisk",
+        r.RestoreVmDiskRequest,
+        r.RestoreVmDiskProgress,
+        "vm.write",
+        _REPLICATED,
+        _STREAM,
+        waits=True,
+        where=Where.STORE_NODE,
+    ),
+    _row(
+        _VM,
         "ListVmBackupStores",
         r.ListVmBackupStoresRequest,
         r.ListVmBackupStoresReply,

@@ -177,7 +177,7 @@ def check_kept(call: Call, state: ClusterState) -> None:
     :raises BlixardError: FAILED_PRECONDITION.
     """
     asked = getattr(call.request, "tenant", "")
-    if isinstance(call.request, r.RestoreVmRequest | r.ListVmBackupsRequest):
+    if isinstance(call.request, _ABOUT_BACKUPS):
         return  # who has the name now says nothing of whose a backup is
     if not asked or call.method.service not in {"VmService", "VolumeService"}:
         return
@@ -315,6 +315,7 @@ _ABOUT_BACKUPS = (
     r.VerifyVmBackupsRequest,
     r.DeleteVmBackupsRequest,
     r.RestoreVmRequest,
+    r.RestoreVmDiskRequest,
 )
 _ABOUT_NODES = (
     r.CordonNodeRequest,

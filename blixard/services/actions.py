@@ -328,6 +328,14 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
             labels = relabelled(backup.labels, request.new_labels, request.drop_labels)
             if labels != backup.labels:  # otherwise a restore would remove a protecting label
                 yield Action("VmService/UpdateVm", recorded, implied=True)
+        if isinstance(request, r.RestoreVmDiskRequest):
+            # The volume has the VM's data without its name and labels, as an export has.
+            vm = current_vm(state, backup.uuid)
+            for resource in (recorded, *(() if vm is None else (of(vm),))):
+                yield Action("VmService/RestoreVm", resource, implied=True)
+                yield Action("VmService/ExportVm", resource, implied=True)
+            if not request.disk:
+                yield Action(SEE_IMAGE, of_image(state, backup.image, backup.tenant), implied=True)
 
 
 def images_given_out(state: ClusterState, request: Value) -> Iterable[Resource]:

@@ -5,6 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from blixard.backups.manifest import Manifest, label_of
+from blixard.backups.packs import Damaged
+from blixard.backups.visit import Visit
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup import VmBackup
@@ -47,6 +52,17 @@ async def select(
         raise no_backup(ctx, store, name, backup_id, field="backup" if backup_id else "name")
     warnings = _warnings(backup, found.backups, cluster_id, overwrites or source)
     return Selected(ctx, backup, tuple(warnings))
+
+
+async def read_manifest(visit: Visit, backup: VmBackup) -> Manifest:
+    """Read all of a selected backup's manifest.
+
+    :raises Damaged: also if it differs from the one that the call was authorized for.
+    """
+    found = await visit.run(lambda store: store.directory.manifest(label_of(backup)))
+    if replace(found.backup, store=backup.store) != backup:
+        raise Damaged("was changed meanwhile")
+    return found
 
 
 def unusable(backup_id: str, name: str, why: str) -> BlixardError:

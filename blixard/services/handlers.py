@@ -45,6 +45,7 @@ from blixard.services.vm_adopt import discard_foreign_domain, list_foreign_domai
 from blixard.services.vm_export import export_vm
 from blixard.services.vm_restore import RestoreService
 from blixard.services.volume import VolumeService
+from blixard.services.volume_restore import VolumeRestoreService
 
 
 def handlers(
@@ -146,6 +147,7 @@ def handlers(
         "VmService/VerifyVmBackups": vm_backup.verify_vm_backups,
         "VmService/DeleteVmBackups": vm_backup.delete_vm_backups,
         "VmService/RestoreVm": RestoreService(arrivals).restore_vm,
+        "VmService/RestoreVmDisk": VolumeRestoreService(arrivals).restore_vm_disk,
         "VmService/ListVmBackupStores": vm_backup.list_vm_backup_stores,
         "VmService/InitVmBackupStore": vm_backup.init_vm_backup_store,
         "MemberService/ListMembers": member.list_members,

@@ -25,6 +25,7 @@ _METHODS = {
     "VmService/MigrateVm": c.MOVING_LEVEL,
     "OperationService/CancelOperation": c.MOVING_LEVEL,
     "OperationService/ResolveOperation": c.MOVING_LEVEL,
+    "VmService/RestoreVmDisk": c.INTEGRITY_LEVEL,
     "VmService/RecoverVm": RECOVERY_LEVEL,
     "NodeService/DeleteOldDisk": RECOVERY_LEVEL,
     "BackupScheduleService/SetBackupSchedule": SCHEDULES_LEVEL,

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.backups.manifest import Manifest, label_of
+from blixard.backups.manifest import Manifest
 from blixard.backups.packs import Damaged
 from blixard.images.verifying import Progress
 from blixard.model import requests as r
@@ -29,7 +29,7 @@ from blixard.security import secretbox
 from blixard.services import views
 from blixard.services.about import current_vm, labels_of
 from blixard.services.arrivals import Arrivals
-from blixard.services.backup_selection import select, unusable
+from blixard.services.backup_selection import read_manifest, select, unusable
 from blixard.services.core import Core, Decision, Request
 from blixard.services.fencing import Fence, fence_for_restore
 from blixard.services.importing import Finished, watched
@@ -82,9 +82,7 @@ class RestoreService:
     ) -> r.RestoreVmProgress:
         core = ctx.core
         async with core.backups.visit(backup.store) as visit:
-            found = await visit.run(lambda store: store.directory.manifest(label_of(backup)))
-            if replace(found.backup, store=backup.store) != backup:
-                raise Damaged("was changed meanwhile")
+            found = await read_manifest(visit, backup)
             spec = replace(_spec(found), user_data=await _user_data(core, request, found))
             labels = relabelled(spec.labels, request.new_labels, request.drop_labels)
             spec = replace(spec, labels=labels)

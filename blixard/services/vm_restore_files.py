@@ -49,10 +49,13 @@ class Unpacking:
         self._core, self._visit, self._body, self._progress = core, visit, body, progress
         self._done_bytes = self._total_bytes = 0
 
-    async def check(self) -> None:
-        """Refuse what can be told before gigabytes are written. :raises BlixardError:"""
+    async def check(self, only: Sequence[Content] = ()) -> None:
+        """Refuse what can be told before gigabytes are written. :raises BlixardError:
+
+        :param only: the contents that will be written, if not all disks.
+        """
         body = self._body
-        disks = [body.root, *(one.content for one in body.volumes)]
+        disks = only or [body.root, *(one.content for one in body.volumes)]
         self._total_bytes = await self._visit.run(
             lambda store: sum(contents.data_bytes(store.pieces, one) for one in disks)
         )
@@ -92,16 +95,9 @@ class Unpacking:
         :param volumes: the UUIDs that they get.
         """
         body, disk = self._body, staging.files.disk
-        base = Overlay(
-            path=str(disk),
-            base_path=str(self._core.images.path(body.image.sha256)),
-            base_format=body.image.format.value,
-            size_bytes=body.root.size_bytes,
-        )
-        await self._disk(disk, body.root, base)
+        await self._disk(disk, body.root, self._overlay(disk))
         for uuid, volume in zip(volumes, body.volumes, strict=True):
-            path = await _local(partial(staging.add_volume, uuid))
-            await self._disk(path, volume.content, None)
+            await self.volume(staging, uuid, volume.content)
         variables, tpm = [
             await self._visit.run(partial(_span, content=one, place=0))
             for one in (body.variables, body.tpm)
@@ -111,7 +107,31 @@ class Unpacking:
         state = BootState(variables=variables, tpm=tpm if spec.tpm else b"")
         await _local(partial(boot_state.write, staging.files, state, secure_boot=spec.secure_boot))
 
-    async def _disk(self, path: Path, content: Content, base: Overlay | None) -> None:
+    async def volume(self, staging: Staging, uuid: str, content: Content) -> None:
+        """Write one of the backup's volumes, as the volume with that UUID."""
+        await self._disk(await _local(partial(staging.add_volume, uuid)), content, None)
+
+    async def root_as_volume(self, staging: Staging, uuid: str) -> None:
+        """Write the root disk, merged with its image, as the volume with that UUID."""
+        stored = await self.image()
+        path = await _local(partial(staging.add_volume, uuid))
+        async with self._core.copies.keep(stored.sha256):
+            await self._core.checkpoints().volume_from_image(self._overlay(path))
+        await self._disk(path, self._body.root, None, prefilled=True)
+
+    def _overlay(self, path: Path) -> Overlay:
+        body = self._body
+        return Overlay(
+            path=str(path),
+            base_path=str(self._core.images.path(body.image.sha256)),
+            base_format=body.image.format.value,
+            size_bytes=body.root.size_bytes,
+        )
+
+    async def _disk(
+        self, path: Path, content: Content, base: Overlay | None, *, prefilled: bool = False
+    ) -> None:
+        """:param prefilled: the file holds the image's data, so zeros must be written too."""
         disks = self._core.checkpoints()
         async with disks.write_disk(str(path), content.size_bytes, base=base) as writer:
 
@@ -123,7 +143,7 @@ class Unpacking:
                     if isinstance(run, bytes):
                         await writer.write(offset, run)
                         self._count(len(run))
-                    elif base is not None:
+                    elif base is not None or prefilled:
                         await writer.zero(offset, run)
 
             await each(sorted(content.lists), write)
@@ -150,6 +170,11 @@ class Stage:
         except BlixardError as error:
             self.perhaps_named = error.code not in _SURE
             raise
+
+    async def keep_only_volumes(self) -> None:
+        """Remove the directory after a commit that recorded volumes and no VM."""
+        recorded = {volume.uuid for volume in self._core.machine.state.volumes.values()}
+        await _local(partial(self.staging.discard, recorded))
 
 
 @asynccontextmanager

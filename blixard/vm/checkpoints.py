@@ -176,6 +176,16 @@ class Checkpoints(Protocol):
         """Drop its checkpoints. Ok if there are none."""
         ...
 
+    async def volume_from_image(self, overlay: Overlay) -> None:
+        """Create the file of a volume at `overlay.path`, with a copy of the base image's data.
+
+        The file must not exist. `write_disk` then grows it and makes it durable. After a
+        failure the caller removes it.
+
+        Raises RESOURCE_EXHAUSTED when the disk is full.
+        """
+        ...
+
     def write_disk(
         self, path: str, size_bytes: int, *, base: Overlay | None = None
     ) -> AbstractAsyncContextManager[DiskWriter]:

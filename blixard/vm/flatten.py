@@ -79,6 +79,23 @@ async def flatten(
     return True
 
 
+async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) -> None:
+    """As `flatten` for one of this node's disks or images, into a new file at `path`."""
+
+    async def proceed(_done_bytes: int, _total_bytes: int) -> bool:
+        return True
+
+    flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+    try:
+        fd = await in_thread(lambda: os.open(path, flags, 0o600), undo=os.close)
+    except OSError as error:
+        raise translate_os_error(error, f"creating {path}") from error
+    try:
+        await flatten(source, size_bytes, fd, proceed=proceed, format_=format_, own=True)
+    finally:
+        await in_thread(lambda: os.close(fd))
+
+
 async def _chain(
     stack: AsyncExitStack, path: Path, format_: str, sandbox: Sandbox
 ) -> tuple[tuple[int, ...], dict[str, object]]:

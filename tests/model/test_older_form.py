@@ -29,6 +29,7 @@ OLDER = {
     r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
     r.RestoreVmRequest: {"new_labels", "drop_labels"},
     g.SetTenantQuotaRequest: {"backup_limits"},
+    r.RestoreVmDiskRequest: set[str](),
     r.ListBackupSchedulesRequest: {"page_size", "page_token"},
     r.SetBackupScheduleRequest: set[str](),
     r.JoinClusterRequest: {"shows"},

@@ -148,7 +148,7 @@ ALONE = {
     *(f"VmService/{verb}VmSnapshot" for verb in ("Create", "Delete", "Revert")),
     *("VmService/ImportVm", "VmService/AdoptVm", "VmService/DiscardForeignDomain"),
     *("VmService/BackupVm", "VmService/RestoreVm", "VmService/InitVmBackupStore"),
-    *("VmService/VerifyVmBackups", "VmService/DeleteVmBackups"),
+    *("VmService/VerifyVmBackups", "VmService/DeleteVmBackups", "VmService/RestoreVmDisk"),
     *(f"VmImageService/{verb}VmImage" for verb in ("Share", "Upload", "Fetch", "Verify")),
     *("VmImageService/DropVmImageCopy", "VmImageService/CancelImageTransfer"),
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),

@@ -160,6 +160,7 @@ PROMISES = {
     "::test_the_old_tenant_keeps_its_backups_after_a_vm_changes_tenant",
     "A restore that changes labels": "backups/test_restoring.py"
     "::test_what_a_policy_forbids_is_not_had_by_a_restore",
+    "`RestoreVmDisk` is denied": "backups/test_disk_restore.py::test_policies_and_quotas_apply",
     "also covers `DeleteOldDisk`": "permissions/test_naming.py"
     "::test_an_old_disk_is_authorized_on_its_vm",
     "a denied read of an existing resource": NAMING,

@@ -134,6 +134,7 @@ FILL: dict[str, Any] = {
     "new_name": "fresh",
     "domain": "foreign",
     "snapshot": "s",
+    "volume": "fresh",
     "size_mib": 2,
     "command": ("true",),
     "path": "/a",

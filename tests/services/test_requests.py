@@ -169,6 +169,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.RestoreVmRequest(name="plain", new_name="back"),
         r.RestoreVmRequest(name="plain", replace=True),
     ),
+    "VmService/RestoreVmDisk": (
+        r.RestoreVmDiskRequest(name="plain", volume="back"),
+        r.RestoreVmDiskRequest(name="plain", volume="other"),
+    ),
     "VmService/DeleteVmBackups": (
         r.DeleteVmBackupsRequest(backups=(KNOWN_ID,)),
         r.DeleteVmBackupsRequest(),

@@ -93,6 +93,21 @@ async def test_a_chain_names_what_differs_and_then_what_changed(host: Host, on: 
 
 
 @ALWAYS
+async def test_a_volume_is_made_from_an_image_and_written_over(host: Host) -> None:
+    data = host.root / "volumes" / "copy.qcow2"
+    data.parent.mkdir(exist_ok=True)
+    await host.backend.volume_from_image(replace(host.domain().overlay, path=str(data)))
+    async with host.backend.write_disk(str(data), 2 * BASE_BYTES) as disk:
+        await disk.zero(0, B)
+        await disk.write(BASE_BYTES, b"beyond")
+    image = host.bases[True].read_bytes()
+    assert stopped_disk(host, str(data)) == bytes(B) + image[B:] + b"beyond".ljust(
+        BASE_BYTES, b"\0"
+    )
+    assert await host.backend.volume_bytes(str(data)) == 2 * BASE_BYTES
+
+
+@ALWAYS
 async def test_disks_are_written_as_a_guest_would_see_them(host: Host) -> None:
     domain = host.domain()
     root, data = domain.overlay.path, str(host.root / "volumes" / "new.qcow2")

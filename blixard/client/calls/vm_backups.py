@@ -131,6 +131,33 @@ class VmBackupCalls(Calls):
                     progress(item.done_bytes, item.total_bytes)
         return present(vm, "VM")
 
+    async def restore_vm_disk(
+        self,
+        name: str,
+        volume: str,
+        *,
+        disk: str = "",
+        backup: str = "",
+        store: str = "",
+        node: str = "",
+        tenant: str = "",
+        dry_run: bool = False,
+        progress: Progress | None = None,
+    ) -> r.RestoreVmDiskProgress:
+        """Restore one disk of a backup of `name` into the new volume `volume`.
+
+        `disk` is a volume in the backup; by default the root disk. The result has the new
+        volume and the id of the backup.
+        """
+        request = r.RestoreVmDiskRequest(name, backup, store, node, disk, volume, tenant, dry_run)
+        last = None
+        async with aclosing(self._items(request, r.RestoreVmDiskProgress)) as items:
+            async for item in items:
+                last = item if item.volume is not None else last
+                if progress is not None and item.total_bytes:
+                    progress(item.done_bytes, item.total_bytes)
+        return present(last, "volume")
+
     async def vm_backup_stores(self, *, node: str = "") -> r.ListVmBackupStoresReply:
         """The stores of a node's settings, and how each is."""
         return await self._ask(r.ListVmBackupStoresRequest(node=node), r.ListVmBackupStoresReply)

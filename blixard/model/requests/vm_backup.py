@@ -9,6 +9,7 @@ from __future__ import annotations
 from blixard.model.base import Value
 from blixard.model.vm import Power, Vm
 from blixard.model.vm_backup import VmBackup, VmBackupStore
+from blixard.model.volume import Volume
 
 
 class BackupVmRequest(Value, frozen=True):
@@ -131,6 +132,33 @@ class RestoreVmProgress(Value, frozen=True):
     done_bytes: int = 0
     total_bytes: int = 0
     vm: Vm | None = None
+    backup: str = ""
+    warnings: tuple[str, ...] = ()
+
+
+class RestoreVmDiskRequest(Value, frozen=True):
+    """Restore one disk of a backup into the new volume `volume`, on the node that opens the store.
+
+    `name` and `backup` select the backup as in RestoreVmRequest. `disk` is the name of a volume in
+    the backup; empty: the root disk. `tenant` gets the new volume; empty: the backup's.
+    """
+
+    name: str = ""
+    backup: str = ""
+    store: str = ""
+    node: str = ""
+    disk: str = ""
+    volume: str = ""
+    tenant: str = ""
+    dry_run: bool = False
+
+
+class RestoreVmDiskProgress(Value, frozen=True):
+    """The last item has the new volume and the id of the `backup` that was used."""
+
+    done_bytes: int = 0
+    total_bytes: int = 0
+    volume: Volume | None = None
     backup: str = ""
     warnings: tuple[str, ...] = ()
 

@@ -88,6 +88,16 @@ class FakeCheckpoints(FakeDomains):
         async with self.turns.take(uuid):
             await self._serial.run(uuid, self._end_chain(uuid, chain))
 
+    async def volume_from_image(self, overlay: Overlay) -> None:
+        path = Path(check_path("path", overlay.path))
+        self._enter("volume_from_image", overlay.path)
+
+        def copy() -> None:
+            fake_volumes.create_volume(path, overlay.size_bytes)
+            content.write(path, 0, Path(overlay.base_path).read_bytes())
+
+        await asyncio.to_thread(copy)
+
     @asynccontextmanager
     async def write_disk(
         self, path: str, size_bytes: int, *, base: Overlay | None = None

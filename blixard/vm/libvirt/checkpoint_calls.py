@@ -10,6 +10,7 @@ from blixard.vm.backend import Overlay
 from blixard.vm.check import check_path, check_size, check_uuid
 from blixard.vm.checkpoints import DiskWriter, Reading, StoredDisk
 from blixard.vm.disk_check import find_damage
+from blixard.vm.flatten import flatten_into
 from blixard.vm.libvirt import nbd_files, stored_disk
 from blixard.vm.libvirt.readings import Readings
 from blixard.vm.readings import check_chain
@@ -30,6 +31,10 @@ class CheckpointCalls:
 
     async def end_chain(self, uuid: str, chain: str) -> None:
         await self._readings.end_chain(check_uuid(uuid), check_chain(chain))
+
+    async def volume_from_image(self, overlay: Overlay) -> None:
+        path, image = Path(check_path("path", overlay.path)), Path(overlay.base_path)
+        await flatten_into(path, image, overlay.base_format, overlay.size_bytes)
 
     @asynccontextmanager
     async def write_disk(

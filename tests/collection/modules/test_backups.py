@@ -227,3 +227,18 @@ def test_backup_limits_are_declared_and_shown(
         assert "1 of 3 64 MiB of 1 GiB" in command("quota list")
     finally:
         quota(state="absent")
+
+
+def test_a_disk_is_restored_once(task: Task, backup: Task, command: Callable[..., str]) -> None:
+    restore = partial(backup, name="web1", state="disk_restored", new_volume="rescue")
+    assert restore(check=True)["warnings"]
+    task("vm", name="web1", **SMALL)
+    taken = backup(name="web1")["backups"][0]["id"]
+    planned = restore(check=True)
+    assert (planned["restored"], planned["diff"]) == (taken, restore()["diff"])
+    assert not restore()["changed"]
+    assert restore(new_volume="other", disk="log", fails=True)["error"]["field"] == "disk"
+    said = command(f"vm backup restore-disk web1 {taken} --to second")
+    assert f"from the root disk in backup {taken}" in said
+    for name in ("rescue", "second"):
+        assert task("volume", name=name, state="absent")["changed"]

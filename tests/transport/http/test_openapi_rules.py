@@ -36,6 +36,7 @@ GOOD: dict[str, Any] = {
     "new_name": "b",
     "domain": "other",
     "snapshot": "s",
+    "volume": "v",
     "conditions": ["console"],
     "size_mib": 1,
     "path": "/x",

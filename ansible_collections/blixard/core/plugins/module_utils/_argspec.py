@@ -488,7 +488,7 @@ BACKUP = {
     "argument_spec": _with_connection(
         state={
             "type": "str",
-            "choices": ["present", "absent", "verified", "restored", "initialized"],
+            "choices": ["present", "absent", "verified", "restored", "disk_restored", "initialized"],
             "default": "present",
         },
         name={"type": "str"},
@@ -501,6 +501,8 @@ BACKUP = {
         from_node={"type": "str"},
         keep_identity={"type": "bool", "default": False},
         without_user_data={"type": "bool", "default": False},
+        new_volume={"type": "str"},
+        disk={"type": "str"},
         new_labels={"type": "dict"},
         drop_labels={"type": "list", "elements": "str"},
         **{option: _ARRIVING[option] for option in ("networks", "tenant", "start")},
@@ -509,7 +511,12 @@ BACKUP = {
         **_WAITING,
     ),
     "mutually_exclusive": [("name", "labels", "all")],
-    "required_if": [("state", "absent", ("backup",)), ("state", "restored", ("name",)), ("host_is_off", True, ("from_node",))],
+    "required_if": [
+        ("state", "absent", ("backup",)),
+        ("state", "restored", ("name",)),
+        ("state", "disk_restored", ("name", "new_volume")),
+        ("host_is_off", True, ("from_node",)),
+    ],
 }
 
 BACKUP_INFO = {

@@ -30,6 +30,7 @@ _OF_STATE = {
         *("name", "backup", "node", "new_name", "replace", "keep_identity", "without_user_data"),
         *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels"),
     ),
+    "disk_restored": ("name", "backup", "node", "new_volume", "disk", "tenant"),
     "initialized": ("node",),
 }
 """The options that count. Another one is refused: to pass it over might hit more backups than were meant."""
@@ -41,8 +42,15 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     for option in sorted(set().union(*_OF_STATE.values()) - set(_OF_STATE[state])):
         if params[option]:
             raise ApiError("invalid_argument", f"has no effect with state={state}", field=option)
-    steps = {"present": _take, "absent": _delete, "verified": _verify, "restored": _restore, "initialized": _init}
-    with naming({"backups": "backup", "spec.name": "new_name", "power": "start"}):
+    steps = {
+        "present": _take,
+        "absent": _delete,
+        "verified": _verify,
+        "restored": _restore,
+        "disk_restored": _restore_disk,
+        "initialized": _init,
+    }
+    with naming({"backups": "backup", "spec.name": "new_name", "power": "start", "volume": "new_volume"}):
         try:
             return steps[state](client, params, check_mode)
         except ApiError as error:
@@ -74,9 +82,10 @@ def _assumed(params: dict, missing: str) -> dict:
         taken = [params["name"]] if params["name"] else []
         msg = f"backups of {selected} would be taken"
         return dict(result, changed=True, backups=[], taken=taken, failures={}, diff=shown, msg=msg)
-    subject = f"vm {params['new_name'] or selected}"
-    shown = diff(subject, None, {"disks": f"as in the newest backup of {selected}"})
-    return dict(result, changed=True, vm=None, restored="", diff=shown, msg=f"{subject} would be restored")
+    kind = "volume" if params["state"] == "disk_restored" else "vm"
+    subject = f"{kind} {params['new_volume'] or params['new_name'] or selected}"
+    result.update({kind: None, "diff": diff(subject, None, {"data": f"as in the newest backup of {selected}"})})
+    return dict(result, changed=True, restored="", msg=f"{subject} would be restored")
 
 
 def info(client: Client, params: dict) -> dict:
@@ -233,9 +242,7 @@ def _verify(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def _restore(client: Client, params: dict, check_mode: bool) -> dict:
-    ids, name = params["backup"] or [""], params["new_name"] or params["name"]
-    if len(ids) > 1:
-        raise ApiError("invalid_argument", "a VM is restored from one backup", field="backup")
+    backup, name = _one_backup(params), params["new_name"] or params["name"]
     old = find(client, name)
     if params["host_is_off"] and not params["replace"]:
         raise ApiError("invalid_argument", "needs replace: it is about the host of the VM to replace", field="host_is_off")
@@ -243,7 +250,7 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         return {"changed": False, "vm": old, "msg": f"vm {name} exists already, and is left as it is"}
     if old is not None and params["host_is_off"] and old["node"] != params["from_node"]:
         return {"changed": False, "vm": old, "msg": f"vm {name} is on {old['node']}, and is left as it is"}
-    request = dict(_place(params), backup=ids[0], networks=params["networks"] or [], dry_run=check_mode)
+    request = dict(_place(params), backup=backup, networks=params["networks"] or [], dry_run=check_mode)
     if params["host_is_off"] or params["from_node"]:
         request.update(host_is_off=params["host_is_off"], from_node=params["from_node"])
     request.update({option: params[option] or "" for option in ("name", "new_name", "tenant")})
@@ -258,7 +265,7 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         if not check_mode or not is_on or params["host_is_off"] or error.field != "replace":
             raise
         listing = dict(_place(params), name=params["name"])
-        chosen = ids[0] or _default_backup(client.call("VmService/ListVmBackups", listing))
+        chosen = backup or _default_backup(client.call("VmService/ListVmBackups", listing))
         warning = f"vm {name}: {error.for_task()}. Check mode takes it that a task before this one stops it"
         last = {"vm": old, "backup": chosen or "the newest", "warnings": [warning]}
     result = {
@@ -279,6 +286,35 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         except ApiError as error:
             raise error.after(result)
     return result
+
+
+def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
+    backup, name = _one_backup(params), params["new_volume"]
+    try:
+        volume = client.call("VolumeService/GetVolume", {"name": name})["volume"]
+        return {"changed": False, "volume": volume, "msg": f"volume {name} exists already, and is left as it is"}
+    except ApiError as error:
+        if error.code != "not_found":
+            raise
+    request = dict(_place(params), backup=backup, volume=name, dry_run=check_mode)
+    request.update({option: params[option] or "" for option in ("name", "disk", "tenant")})
+    last = client.final("VmService/RestoreVmDisk", request, SILENCE_SECONDS)
+    source = f"volume {params['disk']}" if params["disk"] else "the root disk"
+    return {
+        "changed": True,
+        "volume": last["volume"],
+        "restored": last["backup"],
+        "diff": diff(f"volume {name}", None, {"data": f"{source} in backup {last['backup']}"}),
+        "msg": f"volume {name} {'would be restored' if check_mode else 'restored'} from backup {last['backup']}",
+        "warnings": last["warnings"],
+    }
+
+
+def _one_backup(params: dict) -> str:
+    ids = params["backup"] or [""]
+    if len(ids) > 1:
+        raise ApiError("invalid_argument", "a restore takes one backup", field="backup")
+    return ids[0]
 
 
 def _init(client: Client, params: dict, check_mode: bool) -> dict:

@@ -27,10 +27,12 @@ options:
       - V(verified) reads the backups that O(backup), O(name) or O(all) selects, and fails if one is not whole or
         there is none. It changes nothing.
       - V(restored) makes a VM of a backup of O(name), unless a VM has the name; see O(replace).
+      - V(disk_restored) restores one disk of a backup of O(name) into O(new_volume), unless a volume has that name.
+        The VM is not changed.
       - V(initialized) makes a store of the directory that O(store) stands for. Do it once, and not before each
         backup, so that storage which is not mounted is noticed.
     type: str
-    choices: [present, absent, verified, restored, initialized]
+    choices: [present, absent, verified, restored, disk_restored, initialized]
     default: present
   name:
     description: Name of the VM; for O(state=restored), the name that it had.
@@ -43,7 +45,7 @@ options:
     type: bool
     default: false
   backup:
-    description: Ids of backups. For O(state=restored) one; by default the newest.
+    description: Ids of backups. A restore takes one; by default the newest.
     type: list
     elements: str
   new_name:
@@ -76,6 +78,12 @@ options:
     description: Restore it without its user-data, as on a cluster that lacks the key to that.
     type: bool
     default: false
+  new_volume:
+    description: Name of the volume that O(state=disk_restored) creates.
+    type: str
+  disk:
+    description: The volume in the backup that O(state=disk_restored) restores. By default the root disk.
+    type: str
   new_labels:
     description: Labels to set on the restored VM, in addition to those of the backup.
     type: dict
@@ -91,7 +99,7 @@ options:
     type: list
     elements: str
   tenant:
-    description: The tenant of a new VM, instead of the backup's.
+    description: The tenant of a new VM or volume, instead of the backup's.
     type: str
   start:
     description: Start the restored VM.
@@ -154,6 +162,12 @@ EXAMPLES = r"""
     new_labels: {purpose: check}
     start: true
 
+- name: Restore its root disk into a volume, to get single files back
+  blixard.core.blixard_backup:
+    name: web1
+    state: disk_restored
+    new_volume: web1-rescue
+
 - name: Stop the VM
   blixard.core.blixard_vm:
     name: web1
@@ -201,10 +215,14 @@ vm:
   description: The VM, with the keys of RV(blixard.core.blixard_vm#module:vm).
   type: dict
   returned: when O(state=restored)
+volume:
+  description: The volume, with the keys of RV(blixard.core.blixard_volume#module:volume).
+  type: dict
+  returned: when O(state=disk_restored)
 restored:
   description: The id of the backup.
   type: str
-  returned: when a VM was restored
+  returned: when a VM or a disk was restored
 store:
   description: The store, with the keys of RV(blixard.core.blixard_backup_info#module:stores).
   type: dict

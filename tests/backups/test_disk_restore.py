@@ -1,0 +1,106 @@
+"""One disk of a backup is restored into a new volume."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from blixard.model import governing_requests as g
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.governing import Amounts
+from blixard.model.vm import DiskSpec
+from blixard.model.volume import VolumeState
+from blixard.vm.fake import content
+from tests.backups.conftest import FAR
+from tests.backups.test_restoring import ACME, OTHER, own_files
+from tests.permissions.test_actions import set_policy
+from tests.support.node import OUTER, InProcessNode
+from tests.support.vm_backups import BLOCK, back_up, disk, disks, refusal, volume
+
+
+async def restore_disk(
+    node: InProcessNode, name: str = "web1", to: str = "rescue", **fields: Any
+) -> r.RestoreVmDiskProgress:
+    outer = {key: fields.pop(key) for key in OUTER if key in fields}
+    request = r.RestoreVmDiskRequest(name=name, volume=to, **fields)
+    items = node.stream("VmService/RestoreVmDisk", request, **outer)
+    last: r.RestoreVmDiskProgress = [item async for item in items][-1]
+    if not request.dry_run:
+        await node.until(lambda: node.state.volumes[to].settled)
+        assert node.state.volumes[to].state is VolumeState.READY
+    return last
+
+
+def seen_by_guest(found: content.Content) -> tuple[int, bytes, bytes]:
+    """The size, and the parts of a disk that the fixture writes to."""
+    return found.size_bytes, found.read(0, 8 * BLOCK), found.read(FAR, BLOCK)
+
+
+async def test_a_volume_is_restored_beside_the_running_vm(node: InProcessNode) -> None:
+    backup, then = await back_up(node), disks(node)
+    content.write(volume(node, "data"), 5 * BLOCK, b"since")
+    before = node.vm("web1"), disks(node), own_files(node)
+    dry = await restore_disk(node, disk="data", dry_run=True)
+    assert dry.volume and (dry.volume.size_mib, dry.backup) == (32, backup.id)
+    assert "rescue" not in node.state.volumes
+    await restore_disk(node, disk="data")
+    files = own_files(node) - {volume(node, "rescue").name}
+    assert (node.vm("web1"), disks(node), files) == before
+    await node.apply(disks=(DiskSpec("data"), DiskSpec("rescue")))
+    assert disks(node)[2] == then[1]
+    events = node.stream("AuditService/ListAuditEvents", r.ListAuditEventsRequest())
+    log = [item.event async for item in events if item.event.method.endswith("RestoreVmDisk")]
+    assert [event.resource for event in log] == ["vm/web1", "volume/rescue"]
+    assert f"backup={backup.id}" in log[0].fields
+
+
+async def test_a_root_disk_includes_its_image_even_on_a_new_cluster(
+    node: InProcessNode, other: InProcessNode
+) -> None:
+    await back_up(node)
+    for cluster in (node, other):
+        await restore_disk(cluster)
+        restored = content.Content(volume(cluster, "rescue"))
+        assert seen_by_guest(restored) == seen_by_guest(content.Content(disk(node)))
+    assert not other.state.images and not await other.images.list()
+    assert len(await node.images.list()) == 1
+
+
+async def test_refusals_and_failures_leave_nothing(node: InProcessNode) -> None:
+    await back_up(node)
+    before = own_files(node)
+    assert "(volumes: data)" in (await refusal(restore_disk(node, disk="log"))).message
+    taken = await refusal(restore_disk(node, to="data"))
+    assert (taken.code, taken.field) == (Code.ALREADY_EXISTS, "volume")
+    full = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
+    node.fail = lambda operation, path: full if operation == "write_disk:write" else None
+    for name in ("", "data"):
+        assert await refusal(restore_disk(node, disk=name)) is full
+    assert (own_files(node), set(node.state.volumes)) == (before, {"data"})
+
+
+async def test_the_volume_belongs_to_the_backups_tenant(node: InProcessNode) -> None:
+    await node.apply("theirs", image="tiny:1", tenant="acme")
+    await back_up(node, "theirs")
+    assert (await refusal(restore_disk(node, "theirs", **OTHER))).code is Code.NOT_FOUND
+    given_away = await refusal(restore_disk(node, "theirs", tenant="other", **ACME))
+    assert given_away.code is Code.PERMISSION_DENIED
+    await restore_disk(node, "theirs")
+    assert node.state.volumes["rescue"].owner == "acme"
+
+
+async def test_policies_and_quotas_apply(node: InProcessNode) -> None:
+    await back_up(node)
+    for method in (
+        *("VmService/RestoreVm", "VmService/ExportVm"),
+        *("VolumeService/CreateVolume", "VmImageService/GetVmImage"),
+    ):
+        await set_policy(node, f'forbid (principal, action == Action::"{method}", resource);')
+        with pytest.raises(BlixardError, match="by policy night"):
+            await restore_disk(node)
+    quota = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(disk_mib=100))
+    await node.call("QuotaService/SetTenantQuota", quota)
+    assert "quota disk_mib" in (await refusal(restore_disk(node, disk="data"))).message
+    assert not node.calls["write_disk"]
