@@ -218,7 +218,7 @@ async def test_a_full_disk_at_any_write_leaves_no_backup(
         except BlixardError as error:
             assert (error.code, "is full" in error.message) == (Code.RESOURCE_EXHAUSTED, True)
         left = 100
-        assert await listed(node) == r.ListVmBackupsReply()
+        assert await listed(node) == r.ListVmBackupsReply(cluster_id=node.state.cluster_id)
         await delete(node)
         assert [path.name for path in files_of(store_of(node), "")] == [directory.MARKER]
     assert allowed > 4

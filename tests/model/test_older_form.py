@@ -27,7 +27,7 @@ OLDER = {
     r.UploadVmImageRequest: IMPORTS | {"resumable", "offset_bytes", "offset_sha256"},
     r.ImportVmRequest: {"tenant", "networks", "dry_run"},
     r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
-    r.RestoreVmRequest: {"new_labels", "drop_labels"},
+    r.RestoreVmRequest: {"host_is_off", "from_node", "new_labels", "drop_labels"},
     g.SetTenantQuotaRequest: {"backup_limits"},
     r.RestoreVmDiskRequest: set[str](),
     r.ListBackupSchedulesRequest: {"page_size", "page_token"},

@@ -27,7 +27,7 @@ from blixard.model.cluster import Role
 from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
-from blixard.model.governing import Amounts, QuotaRecord
+from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
 from blixard.model.hardware import GuestOs
 from blixard.model.image import ImageRules, Placing, SourceFile
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
@@ -392,7 +392,7 @@ async def schedules(node: InProcessNode) -> None:
     uuid, spec = node.vm("timed").uuid, BackupScheduleSpec(vms=("timed",), every_seconds=60)
     for name in ("kept", "dropped"):
         for body in (
-            *[PutSchedule(spec=replace(spec, name=name))] * 2,
+            *[PutSchedule(spec=replace(spec, name=name), uuid=name)] * 2,
             *[BeginRun(schedule=name, uuid=uuid, number=1, expect_revision=1)] * 2,
             *[EndRun(schedule=name, uuid=uuid, number=1, message="no room")] * 2,
             BeginRun(schedule=name, uuid=uuid, number=2, expect_revision=1),
@@ -401,6 +401,8 @@ async def schedules(node: InProcessNode) -> None:
         ):
             await node.propose(body)
     await node.propose(DropSchedule(name="dropped", expect_revision=2))
+    limited = QuotaRecord(tenant="timed", limits=Amounts(), backup_limits=BackupAmounts(backups=3))
+    await node.propose(c.PutQuota(quota=limited))
 
 
 async def drains(node: InProcessNode) -> None:

@@ -44,6 +44,11 @@ async def test_the_second_run_changes_nothing(
     in_place = ("-erestore_vm=db1", "-erestore_replace=true")
     assert [await run("restore", *check, *in_place) for check in (["--check"], [])] == [2, 2]
     await run("restore", "-erestore_vm=web9", code=2)
+    await client.delete_vm("web1", force=True)
+    await client.wait_vm("web1", [WaitCondition.ABSENT])
+    assert await run("restore", "-erestore_vm=web1") == 1
+    # The new web1 has another UUID, so the backup under its name is not its own.
+    assert await run("restore", "-erestore_vm=web1", "-erestore_replace=true", code=2) == 0
     await client.create_snapshot("db1", "kept")
     await client.wait_snapshot("db1", "kept")
     assert await run("restore", *in_place, code=2) == 0

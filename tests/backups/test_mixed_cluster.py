@@ -1,0 +1,48 @@
+"""While a member runs 0.10.0, nothing that it cannot read enters the log."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec import UNSET
+
+from blixard.daemon import description
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError
+from blixard.model.schedule import BackupScheduleSpec
+from blixard.schema.methods import BY_KEY
+from blixard.services.call import Call
+from blixard.services.newer import check_known
+from tests.support.node import ROLES, InProcessNode
+from tests.support.vm_backups import init, limit_backups, refusal
+
+
+async def test_new_features_wait_for_all_members(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (c, description):
+        monkeypatch.setattr(module, "FEATURE_LEVEL", c.INTEGRITY_LEVEL - 1)
+    node = InProcessNode(tmp_path)
+    await node.start()
+    try:
+        await init(node)
+        spec = BackupScheduleSpec(name="nightly", all_vms=True, at=("02:30",))
+        await node.call("BackupScheduleService/SetBackupSchedule", r.SetBackupScheduleRequest(spec))
+        assert node.state.schedules["nightly"].uuid is UNSET
+        await limit_backups(node)
+        assert node.state.quotas["default"].backup_limits is UNSET
+        reason = (await refusal(limit_backups(node, backups=1))).message
+        for name, request in (
+            ("RestoreVm", r.RestoreVmRequest(name="web1", drop_labels=("*",))),
+            ("RestoreVm", r.RestoreVmRequest(name="web1", new_labels={"a": "b"})),
+            ("RestoreVmDisk", r.RestoreVmDiskRequest(name="web1", volume="rescue")),
+        ):
+            method, principal = BY_KEY[f"VmService/{name}"], next(iter(ROLES.values()))
+            call = Call(method=method, request=request, principal=principal, wire="test")
+            with pytest.raises(BlixardError) as caught:
+                check_known(node.state, call)
+            assert caught.value.message == reason
+    finally:
+        await node.stop()
