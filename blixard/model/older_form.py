@@ -7,6 +7,7 @@ not know; and a request that is repeated at a leader of the other version must s
 from __future__ import annotations
 
 _EMPTY_ENDS = (
+    b',"root_disk":""}',
     b',"backup_limits":null}',
     b',"new_labels":{},"drop_labels":[]}',
     b',"host_is_off":false,"from_node":""}',

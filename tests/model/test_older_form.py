@@ -25,7 +25,7 @@ OLDER = {
     r.ApplyVmImageRequest: IMPORTS | {"placing", "placing_mask"},
     r.FetchVmImageRequest: IMPORTS | {"username", "password", "headers"},
     r.UploadVmImageRequest: IMPORTS | {"resumable", "offset_bytes", "offset_sha256"},
-    r.ImportVmRequest: {"tenant", "networks", "dry_run"},
+    r.ImportVmRequest: {"tenant", "networks", "dry_run", "root_disk"},
     r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
     r.RestoreVmRequest: {"host_is_off", "from_node", "new_labels", "drop_labels"},
     g.SetTenantQuotaRequest: {"backup_limits"},
