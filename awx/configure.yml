@@ -6,6 +6,15 @@
   gather_facts: false
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
+    # Check mode creates nothing, and a module fails if an object that it refers to is missing. Such tasks are skipped
+    # once an earlier task would have created an object. The result of that task is changed and has no id.
+    awx_results: >-
+      {{ [awx_credential_type | default({}), awx_api_credential | default({}), awx_ssh_credential | default({}),
+          awx_environment | default({}), awx_project | default({}), awx_workflow | default({}),
+          awx_approval_step | default({}), awx_migration_step | default({})]
+         + awx_inventories.results | default([]) + awx_job_templates.results | default([]) }}
+    awx_pending: >-
+      {{ ansible_check_mode and awx_results | select('changed') | rejectattr('id', 'defined') | length > 0 }}
   vars_files:
     - vars/settings.yml
     - vars/surveys.yml
@@ -39,3 +48,10 @@
 
     - name: Set up the workflow
       ansible.builtin.import_tasks: tasks/workflow.yml
+
+    - name: Explain the skipped tasks
+      ansible.builtin.debug:
+        msg: >-
+          The skipped tasks refer to objects that do not exist in AWX yet, so they cannot be checked.
+          A run without --check creates these objects and then runs the skipped tasks.
+      when: awx_pending

@@ -1,12 +1,13 @@
 ---
 # The variables come from the survey in ../vars/surveys.yml.
+# Text answers are read with the lookup blixard.core.answer, because ansible-core 2.19 turns "007" into 7.
 - name: Activate a node
   hosts: localhost
   gather_facts: false
   tasks:
     - name: Let it take VMs again
       blixard.core.blixard_node:
-        name: "{{ node_name }}"
+        name: "{{ lookup('blixard.core.answer', 'node_name') }}"
         state: active
         return_vms: "{{ blixard_return | default('pinned', true) }}"
         caller: "{{ blixard_job }}"
@@ -17,3 +18,7 @@
         data:
           blixard_operation: "{{ result.operation }}"
         aggregate: false
+
+    - name: Show the result
+      ansible.builtin.debug:
+        msg: "{{ result.msg }}"

@@ -1,14 +1,16 @@
 ---
 # The variables come from the survey in ../vars/surveys.yml.
+# Text answers are read with the lookup blixard.core.answer, because ansible-core 2.19 turns "007" into 7.
 - name: Drain a node
   hosts: localhost
   gather_facts: false
   tasks:
     - name: Move its VMs to other nodes
       blixard.core.blixard_node:
-        name: "{{ node_name }}"
+        name: "{{ lookup('blixard.core.answer', 'node_name') }}"
         state: drained
-        reason: "{{ node_reason | default(omit, true) }}"
+        # Without the filter, ansible-core 2.18 would parse a reason such as "[1,2]" as a list.
+        reason: "{{ lookup('blixard.core.answer', 'node_reason') | string or omit }}"
         unmovable: "{{ blixard_unmovable | default(omit, true) }}"
         caller: "{{ blixard_job }}"
       register: result
@@ -18,3 +20,7 @@
         data:
           blixard_operation: "{{ result.operation }}"
         aggregate: false
+
+    - name: Show the result
+      ansible.builtin.debug:
+        msg: "{{ result.msg }}"

@@ -1,16 +1,21 @@
 ---
 # The variables come from the survey in ../vars/surveys.yml.
+# Text answers are read with the lookup blixard.core.answer, because ansible-core 2.19 turns "007" into 7.
 - name: Share an image
   hosts: localhost
   gather_facts: false
+  vars:
+    chosen_name: "{{ lookup('blixard.core.answer', 'image_name') }}"
+    chosen_version: "{{ lookup('blixard.core.answer', 'image_version') }}"
+    chosen_nodes: "{{ lookup('blixard.core.answer', 'image_nodes') or 'all' }}"
   tasks:
     - name: Bring the image to the nodes
       blixard.core.blixard_image:
-        name: "{{ image_name }}"
-        version: "{{ image_version }}"
-        url: "{{ image_url | default(omit, true) }}"
-        sha256: "{{ image_sha256 | default(omit, true) }}"
-        prefetched: "{{ image_nodes | default('all', true) | split(',') | map('trim') | select }}"
+        name: "{{ chosen_name }}"
+        version: "{{ chosen_version }}"
+        url: "{{ lookup('blixard.core.answer', 'image_url') }}"
+        sha256: "{{ lookup('blixard.core.answer', 'image_sha256') }}"
+        prefetched: "{{ chosen_nodes | split(',') | map('trim') | select }}"
         caller: "{{ blixard_job }}"
       register: result
 
@@ -19,3 +24,7 @@
         data:
           blixard_image: "{{ result.image }}"
         aggregate: false
+
+    - name: Show the result
+      ansible.builtin.debug:
+        msg: "Image {{ chosen_name }}:{{ chosen_version }}: {{ result.msg }}"

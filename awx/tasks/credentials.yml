@@ -29,6 +29,7 @@
         BLIXARD_CA_FILE: !unsafe "{{ tower.filename.ca }}"
       file:
         template.ca: !unsafe "{{ ca }}"
+  register: awx_credential_type
 
 # AWX never returns a secret, so the module cannot compare it. The fingerprint in the description
 # makes it update a credential exactly when the secret has changed.
@@ -43,6 +44,8 @@
       endpoint: "{{ awx_cluster_endpoint }}"
       token: "{{ awx_cluster_token }}"
       ca: "{{ lookup('ansible.builtin.file', awx_cluster_ca_file | expanduser | realpath) }}"
+  register: awx_api_credential
+  when: not awx_pending
 
 # Without a key file, whatever was entered in AWX stays.
 - name: Store the SSH credential
@@ -57,3 +60,4 @@
     key: >-
       {{ lookup('ansible.builtin.file', awx_ssh_key_file | expanduser | realpath, rstrip=false)
          if awx_ssh_key_file else '' }}
+  register: awx_ssh_credential

@@ -13,6 +13,8 @@
     allow_simultaneous: "{{ not on_nodes }}"
     ask_limit_on_launch: "{{ on_nodes }}"
     ask_job_type_on_launch: true
+    diff_mode: true
+    ask_diff_mode_on_launch: true
     survey_enabled: true
     survey_spec:
       name: ""
@@ -45,3 +47,5 @@
       on_nodes: true
   loop_control:
     label: "{{ item.name }}"
+  register: awx_job_templates
+  when: not awx_pending

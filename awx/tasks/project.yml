@@ -5,6 +5,7 @@
     organization: "{{ awx_organization }}"
     image: "{{ awx_image }}"
     credential: "{{ awx_image_credential or omit }}"
+  register: awx_environment
 
 # AWX refuses a job template whose playbook it has not seen, so the project is synced on every run.
 - name: Create and sync the project
@@ -16,7 +17,9 @@
     scm_branch: "{{ awx_project_branch }}"
     credential: "{{ awx_project_credential or omit }}"
     default_environment: "{{ awx_prefix }}"
-    update_project: true
+    update_project: "{{ not ansible_check_mode }}"
+  register: awx_project
+  when: not awx_pending
 
 - name: Create the inventories
   awx.awx.inventory:
@@ -30,6 +33,7 @@
     - { name: API, description: No hosts. For jobs that only call the API }
   loop_control:
     label: "{{ item.name }}"
+  register: awx_inventories
 
 - name: Fill them from the cluster
   awx.awx.inventory_source:
@@ -48,3 +52,4 @@
     overwrite_vars: true
     update_on_launch: true
   loop: [nodes, VMs]
+  when: not awx_pending

@@ -7,6 +7,7 @@
       workflow_job_template: "{{ workflow }}"
       organization: "{{ awx_organization }}"
       lookup_organization: "{{ awx_organization }}"
+  when: not awx_pending
   block:
     - name: Create the workflow
       awx.awx.workflow_job_template:
@@ -18,6 +19,7 @@
           name: ""
           description: ""
           spec: "{{ awx_surveys.rolling_migration }}"
+      register: awx_workflow
 
     - name: Add the approval
       awx.awx.workflow_job_template_node:
@@ -26,6 +28,7 @@
           name: "{{ awx_prefix }}: Approve the plan"
           description: The job before this step lists the hosts that would reboot and the VMs that would move
           timeout: "{{ awx_approval_timeout | int }}"
+      register: awx_approval_step
 
     - name: Add the plan before it
       awx.awx.workflow_job_template_node:
@@ -38,6 +41,7 @@
       awx.awx.workflow_job_template_node:
         identifier: migrate
         unified_job_template: "{{ awx_prefix }}: Rolling migration"
+      register: awx_migration_step
 
     # A task of its own: together with approval_node, the module sends the link to a URL that does not exist.
     - name: Put the migration after the approval

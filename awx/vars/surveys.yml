@@ -1,10 +1,12 @@
 ---
 # The questions for each playbook in awx/playbooks.
+# AWX submits a default as if the user had entered it. A question that sets a property of an existing VM or node
+# therefore has no default.
 awx_surveys:
   create_vm:
     - variable: vm_name
       question_name: Name
-      question_description: An existing VM of this name is changed to match the answers.
+      question_description: If a VM of this name exists, only the settings that you enter are changed.
       type: text
       required: true
       default: ""
@@ -12,31 +14,31 @@ awx_surveys:
       max: 63
     - variable: vm_image
       question_name: Image
-      question_description: NAME or NAME:VERSION.
+      question_description: NAME or NAME:VERSION. Required for a new VM.
       type: text
-      required: true
+      required: false
       default: ""
-      min: 1
+      min: 0
       max: 255
     - variable: vm_vcpus
       question_name: CPUs
-      question_description: Number of virtual CPUs.
+      question_description: Number of virtual CPUs. If empty, a new VM gets the cluster's default.
       type: integer
       required: false
-      default: 1
+      default: ""
       min: 1
       max: 255
     - variable: vm_memory
       question_name: Memory
-      question_description: With a unit, such as 512MiB or 4GiB.
+      question_description: With a unit, such as 512MiB or 4GiB. If empty, a new VM gets the cluster's default.
       type: text
       required: false
-      default: 1GiB
+      default: ""
       min: 0
       max: 255
     - variable: vm_disk
       question_name: Disk
-      question_description: Such as 20GiB. Leave empty for the size of the image.
+      question_description: Such as 20GiB. If empty, a new VM gets the size of the image.
       type: text
       required: false
       default: ""
@@ -44,7 +46,7 @@ awx_surveys:
       max: 255
     - variable: vm_network
       question_name: Network
-      question_description: Leave empty for the default network.
+      question_description: If empty, a new VM gets the default network.
       type: text
       required: false
       default: ""
@@ -52,7 +54,7 @@ awx_surveys:
       max: 255
     - variable: vm_node
       question_name: Node
-      question_description: Leave empty to let the cluster choose.
+      question_description: If empty, the cluster chooses a node for a new VM.
       type: text
       required: false
       default: ""
@@ -221,7 +223,7 @@ awx_surveys:
       question_description: Shown in the list of nodes.
       type: text
       required: false
-      default: maintenance
+      default: ""
       min: 0
       max: 128
     - &unmovable

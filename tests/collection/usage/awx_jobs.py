@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import yaml
 from jinja2 import StrictUndefined, Template
 
 from tests.collection.conftest import ROOT, TIMEOUT_S
@@ -67,10 +68,11 @@ class Jobs:
         self._count += 1
         private = self._shell.directory / f"job{self._count}"
         (private / "env").mkdir(parents=True)
-        variables = _answered(template["survey_spec"], answers) | {"awx_job_id": self._count}
-        (private / "env/extravars").write_text(json.dumps(variables))
+        variables = answered(template["survey_spec"], answers) | {"awx_job_id": self._count}
+        (private / "env/extravars").write_text(extra_vars(variables))
         (private / "env/settings").write_text('{"pexpect_timeout": 0.2}')  # sees a cancel sooner
-        (private / "env/cmdline").write_text("-vvv --diff" + " --check" * check)
+        flags = "-vvv" + " --diff" * template.get("diff_mode", False) + " --check" * check
+        (private / "env/cmdline").write_text(flags)
         environment = dict(self._shell.environment)
         for credential in template["credentials"]:
             environment |= self._inject(credential)
@@ -121,8 +123,26 @@ class Jobs:
         return {name: render(text) for name, text in injectors.get("env", {}).items()}
 
 
-def _answered(survey: Json, answers: Json) -> Json:
-    defaults = {one["variable"]: one["default"] for one in survey["spec"]}
-    required = {one["variable"] for one in survey["spec"] if one["required"]}
-    assert required <= answers.keys() <= defaults.keys()
+def answered(survey: Json, answers: Json) -> Json:
+    """The answers and the defaults that AWX adds. It omits the empty default of a number."""
+    questions = {question["variable"]: question for question in survey["spec"]}
+    required = {name for name, question in questions.items() if question["required"]}
+    assert required <= answers.keys() <= questions.keys()
+    defaults = {
+        name: question["default"]
+        for name, question in questions.items()
+        if (question["type"], question["default"]) != ("integer", "")
+    }
     return defaults | answers
+
+
+class _UnsafeDumper(yaml.SafeDumper):
+    """Tags every string, including keys."""
+
+
+_UnsafeDumper.add_representer(str, lambda dumper, text: dumper.represent_scalar("!unsafe", text))
+
+
+def extra_vars(variables: Json) -> str:
+    """The file in which AWX passes variables to a job: `!unsafe 'name': !unsafe 'text'`."""
+    return yaml.dump(variables, Dumper=_UnsafeDumper)

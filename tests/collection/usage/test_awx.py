@@ -136,6 +136,23 @@ def test_a_new_token_is_stored_and_a_key_not_given_is_kept(awx: Awx, admin: Shel
     assert (api["token"], ssh["ssh_key_data"]) == ("rotated", f"{SSH_KEY}\n")
 
 
+@pytest.mark.long
+def test_check_mode_works_before_and_after_the_first_run(awx: Awx, admin: Shell) -> None:
+    before = len(awx.requests)
+    output = admin.run(*CONFIGURE, "--check")
+    assert "changed=0" in output and "cannot be checked" not in output
+    assert "cannot be checked" in admin.run(*CONFIGURE, "--check", "-e", "awx_prefix=Second")
+    del awx.objects[awx.one("job_templates", name="Blixard: Rolling migration")["id"]]
+    assert "cannot be checked" in admin.run(*CONFIGURE, "--check")
+    del awx.objects[awx.one("credential_types", name="Blixard")["id"]]
+    assert "cannot be checked" in admin.run(*CONFIGURE, "--check", "-e", "awx_prefix=Second")
+    assert {request.method for request in awx.requests[before:]} == {"GET"}
+
+
+def test_job_templates_show_diffs(awx: Awx) -> None:
+    assert {template["diff_mode"] for template in awx.find("job_templates")} == {True}
+
+
 def test_missing_settings_are_named_before_any_request(server: Awx, admin: Shell) -> None:
     before = len(server.requests)
     output = admin.run(*CONFIGURE, "-e", "awx_image=", fails=True, BLIXARD_TOKEN="")
@@ -189,6 +206,7 @@ async def test_jobs_share_an_image_and_create_a_vm(
     assert {"node2", "node3"} <= set(shared.stats["artifact_data"]["blixard_image"]["holders"])
 
     answers = {"vm_name": "web1", "vm_image": "tiny:1.10", "vm_node": "node2", "vm_ssh_keys": "a b"}
+    answers["vm_memory"] = "1GiB"
     created = await asyncio.to_thread(jobs.run, "Blixard: Create a VM", **answers)
     assert await running(client) == {"web1": "node2"}
     assert "ssh_authorized_keys" not in created.output

@@ -13,17 +13,20 @@
     backup_store: "" # where there are several
     backup_max_age: 1h # a backup this new is enough; 0: always take one
     backup_verify: false # read the backups once more
+    # The lookup keeps a name such as "007" unchanged when an AWX survey supplies it.
+    chosen_vm: "{{ lookup('blixard.core.answer', 'backup_vm') }}"
+    chosen_labels: "{{ lookup('blixard.core.answer', 'backup_labels') }}"
   module_defaults:
     group/blixard.core.all:
       caller: "{{ blixard_job | default(omit) }}"
   tasks:
     - name: Take the backups
       blixard.core.blixard_backup:
-        name: "{{ backup_vm or omit }}"
-        labels: "{{ backup_labels or omit }}"
-        all: "{{ omit if backup_vm or backup_labels else true }}"
-        store: "{{ backup_store }}"
-        max_age: "{{ backup_max_age }}"
+        name: "{{ chosen_vm or omit }}"
+        labels: "{{ chosen_labels or omit }}"
+        all: "{{ omit if chosen_vm or chosen_labels else true }}"
+        store: "{{ lookup('blixard.core.answer', 'backup_store') }}"
+        max_age: "{{ lookup('blixard.core.answer', 'backup_max_age') }}"
       register: backed_up
 
     - name: Verify them

@@ -17,26 +17,32 @@
     restore_keep_identity: false # the UUID and the addresses of a VM that is gone
     restore_drop_labels: [] # keys of labels that the VM does not get; "*" stands for all
     restore_start: true
-    restored_name: "{{ restore_new_name or restore_vm }}"
+    # The lookup keeps a name such as "007" unchanged when an AWX survey supplies it.
+    chosen_vm: "{{ lookup('blixard.core.answer', 'restore_vm') }}"
+    chosen_backup: "{{ lookup('blixard.core.answer', 'restore_backup') }}"
+    chosen_store: "{{ lookup('blixard.core.answer', 'restore_store') }}"
+    chosen_node: "{{ lookup('blixard.core.answer', 'restore_node') }}"
+    chosen_new_name: "{{ lookup('blixard.core.answer', 'restore_new_name') }}"
+    restored_name: "{{ chosen_new_name or chosen_vm }}"
   module_defaults:
     group/blixard.core.all:
       caller: "{{ blixard_job | default(omit) }}"
   tasks:
     - name: Look for its backups
       blixard.core.blixard_backup_info:
-        name: "{{ restore_vm }}"
-        store: "{{ restore_store }}"
-        node: "{{ restore_node }}"
+        name: "{{ chosen_vm }}"
+        store: "{{ chosen_store }}"
+        node: "{{ chosen_node }}"
       register: found
 
     - name: Stop if there is none
       ansible.builtin.fail:
-        msg: The store has no backup of a VM '{{ restore_vm }}'. blixard vm backup list shows what it has.
-      when: not restore_vm or found.backups | length == 0
+        msg: The store has no backup of a VM '{{ chosen_vm }}'. blixard vm backup list shows what it has.
+      when: not chosen_vm or found.backups | length == 0
 
     - name: Choose the backup
       ansible.builtin.set_fact:
-        restored_id: "{{ restore_backup or found.default_backup }}"
+        restored_id: "{{ chosen_backup or found.default_backup }}"
 
     - name: Look for a VM that it replaces
       blixard.core.blixard_vm_info:
@@ -49,7 +55,7 @@
         - name: Leave it running if the backups are those of another VM or cluster
           ansible.builtin.fail:
             msg: >-
-              This cluster has no backup of the VM that is now called {{ restore_vm }}. To use one of
+              This cluster has no backup of the VM that is now called {{ chosen_vm }}. To use one of
               {{ found.backups[-5:] | map(attribute='id') | join(', ') }}, set restore_backup.
           when: not restored_id
 
@@ -60,10 +66,10 @@
 
         - name: Verify the backup while the VM still runs
           blixard.core.blixard_backup:
-            name: "{{ restore_vm }}"
+            name: "{{ chosen_vm }}"
             backup: "{{ restored_id }}"
-            store: "{{ restore_store }}"
-            node: "{{ restore_node }}"
+            store: "{{ chosen_store }}"
+            node: "{{ chosen_node }}"
             state: verified
 
         - name: Stop the VM
@@ -73,12 +79,12 @@
 
     - name: Restore it
       blixard.core.blixard_backup:
-        name: "{{ restore_vm }}"
+        name: "{{ chosen_vm }}"
         backup: "{{ [restored_id] | select | list }}"
-        store: "{{ restore_store }}"
-        node: "{{ restore_node }}"
+        store: "{{ chosen_store }}"
+        node: "{{ chosen_node }}"
         state: restored
-        new_name: "{{ restore_new_name }}"
+        new_name: "{{ chosen_new_name }}"
         replace: "{{ restore_replace }}"
         keep_identity: "{{ restore_keep_identity }}"
         drop_labels: "{{ restore_drop_labels }}"
