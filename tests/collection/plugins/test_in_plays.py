@@ -27,6 +27,8 @@ def test_lookup(daemon: DaemonProcess, client: Client, play: Play) -> None:
         "q(blixard, 'nodes', 'images', 'volumes') | map(attribute='name') | join == 'n1diskdata'",
         "q(blixard, 'node/n1', 'volume/data') | map(attribute='name') == ['n1', 'data']",
         "q(blixard, 'image/disk', 'image/disk:1') | map(attribute='version') == ['1', '1']",
+        "q(blixard, 'vms', 'volumes', tenant='default') | length == 3",
+        "q(blixard, 'vms', 'volumes', tenant='acme') == []",
         "q(blixard, 'nodes', labels={'rack': 'a'}) == []",
         "q(blixard, 'vm/no', 'node/no', 'image/disk:2', 'vm/db1', on_missing='skip') | length == 1",
         "lookup(blixard, 'cluster').leader == 'n1'",

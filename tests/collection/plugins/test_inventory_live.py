@@ -91,7 +91,7 @@ def test_templates_and_relative_paths(
         "retries": "{{ lookup('env', 'NOT_SET') }}",
         "guest_connection": "without_address",
     }
-    source(tmp_path, "a", ca_file="ca.pem", labels={"tier": "{{ tier }}"}, lables={}, **options)
+    source(tmp_path, "a", ca_file="ca.pem", labels={"tier": "{{ tier }}"}, **options)
     source(tmp_path, "b", ca_file="in-cwd.pem", labels={"tier": "web"}, **options)
     source(tmp_path, "c", node="{{ nowhere }}", **options)
     beside = shutil.copy(daemon.ca_file, tmp_path / "inventory" / "ca.pem")
@@ -105,7 +105,6 @@ def test_templates_and_relative_paths(
         "ansible_blixard_endpoint": [daemon.https_endpoint],
         "ansible_blixard_ca_file": str(beside),
     }
-    assert "unknown option lables" in listed.warnings
     assert "blixard: node: 'nowhere' is undefined" in listed.warnings
 
 

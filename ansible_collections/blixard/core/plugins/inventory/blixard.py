@@ -16,6 +16,9 @@ description:
     no connections, are without C(ansible_host).
   - Options may be templates, which can use lookups and extra variables. One that comes out empty counts as not set.
   - A relative O(ca_file), and the relative directory of a file cache, are relative to the inventory file.
+  - An unknown option is an error, because a misspelt filter would select every VM.
+  - A VM is left out, with a warning, if its host name is V(localhost), the name of a group such as V(all), or the name
+    of a node in the inventory. Use O(hostnames) to give such a VM another host name.
 options:
   plugin:
     description: Says that the file is for this plugin.
@@ -60,6 +63,31 @@ options:
     description: Only VMs that carry all these labels.
     type: dict
     default: {}
+  tenant:
+    description: Only VMs of this tenant.
+    type: str
+    version_added: "0.11.0"
+  filters:
+    description:
+      - Only VMs for which all these Jinja2 conditions are true. A condition reads the VM from the variable C(blixard).
+      - If a condition uses a value that a VM does not have, such as a label, that VM is left out with a warning.
+        With O(strict=true) this is an error.
+    type: list
+    elements: str
+    default: []
+    version_added: "0.11.0"
+  hostnames:
+    description:
+      - Jinja2 expressions for the host name of a VM, in order of preference. The first one that is defined and not
+        empty is used. A VM without a result is left out with a warning. The default is the name of the VM.
+      - A host name consists of letters, digits and the characters C(_.:-). If several VMs get the same host name, the
+        VM with that name keeps it, or else the oldest VM.
+      - A host whose name differs from that of its VM gets the variable C(ansible_blixard_vm), which
+        P(blixard.core.guest#connection) uses.
+    type: list
+    elements: str
+    default: []
+    version_added: "0.11.0"
   include:
     description:
       - What becomes a host.
@@ -67,7 +95,6 @@ options:
         collection run, and the VMs are in C(blixard_vms). This needs a token without tenants.
       - A node has the variable C(blixard_node), as M(blixard.core.blixard_node_info) returns it. Its C(ansible_host)
         is the address at which the other members reach it, unless an earlier inventory source has set one.
-      - A VM that has the name of a node is then left out, with a warning.
     type: list
     elements: str
     choices: [vms, nodes]
@@ -137,6 +164,16 @@ compose:
   ansible_user: "'debian'"
 
 ---
+# The running VMs of one tenant, named by their label fqdn if they have it.
+plugin: blixard.core.blixard
+tenant: acme
+filters:
+  - blixard.status.state == 'running'
+hostnames:
+  - blixard.spec.labels.fqdn
+  - blixard.spec.name ~ '.acme.example'
+
+---
 # The nodes too, and a cache that stands in for a day when the cluster does not answer.
 plugin: blixard.core.blixard
 endpoint: https://node1.example:8001
@@ -155,23 +192,30 @@ cache_timeout: 60
 
 import hashlib
 import json
+import re
 import time
 from datetime import timedelta
 from typing import Any
 
+from ansible import constants as C
 from ansible import template
-from ansible.errors import AnsibleParserError
+from ansible.errors import AnsibleError, AnsibleParserError, AnsibleUndefinedVariable
 from ansible.inventory.data import InventoryData
 from ansible.parsing.dataloader import DataLoader
 from ansible.plugins.inventory import BaseInventoryPlugin, Cacheable, Constructable
 from ansible_collections.blixard.core.plugins.module_utils import _nodes, _vm
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._text import counted
 from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params
-from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import beside, templated
+from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import beside, refuse_unknown, templated
+from ansible_collections.blixard.core.plugins.plugin_utils._texts import plain
 
 NODES_GROUP = "blixard"
 VMS_GROUP = "blixard_vms"
+API_FILTERS = ("node", "labels", "tenant")
+HOST_NAME = re.compile(r"\w[\w.:-]*", re.ASCII)
+"""A label can supply a host name, which must not become a template or an option of ssh."""
 FILE_CACHES = ("jsonfile", "yaml", "pickle")
 """Cache plugins whose `cache_connection` is a directory."""
 
@@ -197,21 +241,14 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         group = inventory.add_group(VMS_GROUP) if seen["nodes"] else None
         for node in seen["nodes"]:
             self._add_node(node)
-        nodes = {node["name"] for node in seen["nodes"]}
-        for vm in seen["vms"]:
-            name = vm["spec"]["name"]
-            if name in nodes:  # else whoever may name a VM could receive the tasks of a node
-                self.display.warning(f"blixard: VM {name} is left out: a node has the same name")
-            else:
-                self._add_vm(vm, group)
+        self._add_vms(self._filtered(seen["vms"]), group)
 
     def set_options(self, task_keys: Any = None, var_options: Any = None, direct: Any = None) -> None:
         """Templates are filled in first: Ansible would refuse one as a number, or split it at its commas."""
         self.templar.available_variables = var_options or {}
         self._written = written = templated(direct or {}, self.templar.template)
         super().set_options(task_keys, var_options, written)
-        for name in sorted(written.keys() - self.option_definitions.keys()):
-            self.display.warning(f"blixard: unknown option {name} in {self._source}")
+        refuse_unknown(direct or {}, self.option_definitions, self._source)
         in_files = self.get_option("cache_plugin").rpartition(".")[2] in FILE_CACHES
         for name in ("ca_file", "cache_connection") if in_files else ("ca_file",):
             if name in written:
@@ -222,8 +259,8 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         seen = {"at": time.time(), "vms": [], "nodes": []}
         try:
             if "vms" in include:
-                filters = {"name": None, "node": self.get_option("node"), "labels": self.get_option("labels")}
-                seen["vms"] = _vm.info(client, filters)["vms"]
+                filters = {name: self.get_option(name) for name in API_FILTERS}
+                seen["vms"] = _vm.info(client, dict(filters, name=None))["vms"]
             if "nodes" in include:
                 seen["nodes"] = _nodes.info(client, {"name": None, "wait": False, "wait_timeout": 0})["nodes"]
         finally:
@@ -255,12 +292,16 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
 
     def _key(self, params: dict[str, Any]) -> str:
         """Through templates and the environment, one file can stand for several clusters or tenants."""
-        asked = [params["endpoint"], params["token"], *map(self.get_option, ("include", "node", "labels"))]
+        asked = [params["endpoint"], params["token"], *map(self.get_option, ("include", *API_FILTERS))]
         digest = hashlib.sha256(json.dumps(asked, default=str).encode()).hexdigest()
         return f"{self.get_cache_key(self._source)}_{digest[:16]}"
 
     def _add_node(self, node: dict[str, Any]) -> None:
         name = node["name"]
+        earlier = self.inventory.hosts.get(name)
+        if earlier and "blixard" in earlier.vars:  # a VM from an earlier source, whose address the node would inherit
+            self._leave_out(earlier.vars["blixard"], "a node has the same name")
+            self.inventory.remove_host(earlier)
         self.inventory.add_host(name, self.inventory.add_group(NODES_GROUP))
         variables = {"blixard_node": node}
         host = node["member"]["address"].rpartition(":")[0].strip("[]") if node["member"] else ""
@@ -268,10 +309,82 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             variables["ansible_host"] = host
         self._describe(name, variables, "node_")
 
-    def _add_vm(self, vm: dict[str, Any], group: str | None) -> None:
-        name = vm["spec"]["name"]
+    def _filtered(self, vms: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """The VMs that meet all conditions of the option `filters`."""
+        for condition in self.get_option("filters"):
+            results = [(vm, self._evaluate("filters", condition, vm)) for vm in vms]
+            if any(not isinstance(result, (bool, type(None))) for vm, result in results):
+                raise AnsibleParserError(f"blixard: filters: the result of {condition} is not true or false")
+            if undefined := [vm["spec"]["name"] for vm, result in results if result is None]:
+                problem = f"blixard: filters: {condition} is undefined for {counted(len(undefined), 'VM')}"
+                problem += f", such as {undefined[0]}"
+                if self.get_option("strict"):
+                    raise AnsibleParserError(problem)
+                self.display.warning(f"{problem}. These VMs are left out")
+            vms = [vm for vm, result in results if result]
+        return vms
+
+    def _evaluate(self, option: str, expression: str, vm: dict[str, Any]) -> Any:
+        """The value of an expression for a VM, or None if it is undefined."""
+        try:
+            return self._compose(expression, _no_templates({"blixard": vm}))
+        except AnsibleUndefinedVariable:
+            return None
+        except AnsibleError as error:
+            raise AnsibleParserError(f"blixard: {option}: {expression}: {error}") from None
+
+    def _host_name(self, vm: dict[str, Any]) -> str:
+        expressions = self.get_option("hostnames")
+        if not expressions:
+            return vm["spec"]["name"]
+        results = (self._evaluate("hostnames", expression, vm) for expression in expressions)
+        return next((plain(str(result)) for result in results if result not in (None, "")), "")
+
+    def _add_vms(self, vms: list[dict[str, Any]], group: str | None) -> None:
+        """Adds each VM whose host name means nothing else to Ansible.
+
+        Otherwise a user who can name a VM could receive the tasks of other hosts, or set the variables of a group.
+        """
+        named = [(self._host_name(vm), vm) for vm in vms]
+        owners = dict(sorted(named, key=_precedence))
+        # These groups may have no host yet.
+        reserved = {NODES_GROUP, VMS_GROUP, *map(self._sanitize_group_name, self.get_option("groups"))}
+        earlier, added = set(self.inventory.hosts), {}
+        for name, vm in named:
+            if problem := self._name_problem(name, reserved):
+                self._leave_out(vm, problem)
+            elif owners[name] is not vm:
+                self._leave_out(vm, f"VM {owners[name]['spec']['name']} has the same host name")
+            else:
+                self._add_vm(name, vm, group)
+                added[name] = vm
+        # A keyed group can appear after the host that has its name.
+        for name in sorted(added.keys() & self.inventory.groups.keys() - earlier):
+            self._leave_out(added[name], f"a group has the name {name}")
+            self.inventory.remove_host(self.inventory.hosts[name])
+
+    def _name_problem(self, name: str, reserved: set[str]) -> str:
+        if not HOST_NAME.fullmatch(name):
+            return "the option hostnames gives no valid host name for it"
+        if name in C.LOCALHOST:
+            return f"Ansible uses the name {name} for the controller"
+        if name in reserved or name in self.inventory.groups:
+            return f"a group has the name {name}"
+        host = self.inventory.hosts.get(name)
+        if host and any(group.name == NODES_GROUP for group in host.get_groups()):
+            return "a node has the same name"
+        return ""
+
+    def _leave_out(self, vm: dict[str, Any], reason: str) -> None:
+        self.display.warning(
+            f"blixard: VM {vm['spec']['name']} is left out: {reason}. Rename the VM, or set the option hostnames"
+        )
+
+    def _add_vm(self, name: str, vm: dict[str, Any], group: str | None) -> None:
         self.inventory.add_host(name, group)
         variables = {"blixard": vm}
+        if name != vm["spec"]["name"]:
+            variables["ansible_blixard_vm"] = vm["spec"]["name"]
         if vm["status"]["addresses"] and any(nic["network"] != "user" for nic in vm["spec"]["nics"]):
             variables["ansible_host"] = vm["status"]["addresses"][0]
         when = self.get_option("guest_connection")
@@ -291,6 +404,12 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         self._set_composite_vars(self.get_option(f"{prefix}compose"), variables, name, strict=strict)
         self._add_host_to_composed_groups(self.get_option(f"{prefix}groups"), variables, name, strict=strict)
         self._add_host_to_keyed_groups(self.get_option(f"{prefix}keyed_groups"), variables, name, strict=strict)
+
+
+def _precedence(named: tuple[str, dict[str, Any]]) -> tuple[bool, int]:
+    """Among VMs with one host name, the VM of that name ranks highest, then the oldest."""
+    name, vm = named
+    return name == vm["spec"]["name"], -vm.get("created_at_ms", 0)
 
 
 def _no_templates(variables: dict[str, Any]) -> dict[str, Any]:

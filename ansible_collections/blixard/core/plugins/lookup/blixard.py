@@ -27,6 +27,10 @@ options:
     description: Only the V(vms) or V(nodes) that carry all these labels.
     type: dict
     default: {}
+  tenant:
+    description: Only the V(vms) or V(volumes) of this tenant.
+    type: str
+    version_added: "0.11.0"
   on_missing:
     description: What to do with a term that names something that does not exist.
     type: str
@@ -107,7 +111,7 @@ LISTS = {
     "images": "VmImageService/ListVmImages",
     "volumes": "VolumeService/ListVolumes",
 }
-FILTERS = {"node": ("vms", "volumes"), "labels": ("vms", "nodes")}
+FILTERS = {"node": ("vms", "volumes"), "labels": ("vms", "nodes"), "tenant": ("vms", "volumes")}
 TERMS = "vms, nodes, images, volumes, cluster, vm/NAME, node/NAME, image/NAME:VERSION or volume/NAME"
 
 
@@ -131,7 +135,8 @@ class LookupModule(LookupBase):
         return found
 
     def _look_up(self, term: str) -> list[dict[str, Any]]:
-        given = {"node": self.get_option("node"), "labels": text_map("labels", self.get_option("labels"))}
+        given = {name: self.get_option(name) for name in FILTERS}
+        given["labels"] = text_map("labels", given["labels"])
         filters = {name: value for name, value in given.items() if value}
         for name in filters:
             if term not in FILTERS[name]:

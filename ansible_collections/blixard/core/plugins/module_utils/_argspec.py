@@ -170,6 +170,7 @@ VM_INFO = {
         name={"type": "str"},
         node={"type": "str"},
         labels={"type": "dict"},
+        tenant={"type": "str"},
     )
 }
 

@@ -169,12 +169,16 @@ def with_agent(client, params, check_mode):
 def info(client, params):
     """The VMs that match all the filters given."""
     labels = text_map("labels", params["labels"])
+    tenant = params.get("tenant")
     if params["name"]:
         vms = _one(client, params["name"])
         vms = [vm for vm in vms if not params["node"] or vm["node"] == params["node"]]
+        vms = [vm for vm in vms if not tenant or vm["tenant"] == tenant]
         vms = [vm for vm in vms if labels.items() <= vm["spec"]["labels"].items()]
     else:
         request = {"node": params["node"] or "", "labels": labels}
+        if tenant:
+            request["tenant"] = tenant
         vms = client.call("VmService/ListVms", request)["vms"]
     count = "1 VM" if len(vms) == 1 else "{0} VMs".format(len(vms))
     return {"changed": False, "vms": vms, "msg": count}

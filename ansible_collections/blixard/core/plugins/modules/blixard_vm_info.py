@@ -22,6 +22,10 @@ options:
   labels:
     description: Only VMs that carry all these labels.
     type: dict
+  tenant:
+    description: Only VMs of this tenant.
+    type: str
+    version_added: "0.11.0"
 attributes:
   check_mode:
     support: full

@@ -6,8 +6,9 @@
 
 from __future__ import annotations
 
+import difflib
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from ansible.errors import AnsibleError, AnsibleParserError
@@ -15,13 +16,26 @@ from ansible_collections.blixard.core.plugins.plugin_utils._api_options import e
 
 _PER_HOST = ("compose", "groups", "keyed_groups")
 """Options whose expressions are evaluated later, with the variables of each host."""
+_EXPRESSION_LISTS = ("filters", "hostnames")
+"""The same, as lists of expressions."""
+
+
+def refuse_unknown(options: Collection[str], known: Collection[str], source: str) -> None:
+    """A misspelt filter would select every VM. :raises AnsibleParserError: for the first unknown option."""
+    for name in options:
+        if name not in known:
+            similar = difflib.get_close_matches(str(name), known, n=1)
+            advice = f"Did you mean {similar[0]}?" if similar else "See ansible-doc -t inventory blixard.core.blixard"
+            raise AnsibleParserError(f"blixard: unknown option {name} in {source}. {advice}")
 
 
 def templated(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dict[str, Any]:
     """The options with their templates filled in. One that comes out empty is left out."""
     result = {}
     for name, value in options.items():
-        if name.removeprefix("node_") not in _PER_HOST:
+        if name in _EXPRESSION_LISTS:
+            value = _expressions(name, value)
+        elif str(name).removeprefix("node_") not in _PER_HOST:
             try:
                 value = template(value)
             except AnsibleError as error:
@@ -29,6 +43,14 @@ def templated(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dic
         if value not in ("", None):
             result[name] = value
     return result
+
+
+def _expressions(name: str, value: Any) -> list[str]:
+    """A single expression becomes a list here, because Ansible would split it at its commas."""
+    items = value if isinstance(value, list) else [] if value in ("", None) else [value]
+    if not all(isinstance(item, str) for item in items):
+        raise AnsibleParserError(f"blixard: {name} must be a list of Jinja2 expressions, each written as a string")
+    return items
 
 
 def beside(source: str, path: str) -> str:
