@@ -50,7 +50,7 @@ def test_every_field_of_a_vm_is_an_option() -> None:
 
 
 def test_choices_are_those_of_the_api() -> None:
-    assert set(VM_OPTIONS["state"]["choices"]) == words(DesiredState)
+    assert set(VM_OPTIONS["state"]["choices"]) == words(DesiredState) | set(_vm.STATE_ALIASES)
     assert set(_vm.REACHED) == set(_vm.IMPOSSIBLE) == words(DesiredState)
     assert set(VM_OPTIONS["wait_for"]["choices"]) == words(WaitCondition)
     formats = set(_argspec.IMAGE["argument_spec"]["format"]["choices"])
@@ -145,7 +145,7 @@ WITHOUT_A_MODULE = {
         "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
         "ReplicateVmImage"
     ),
-    "another method tells the same": "FollowOperation ListTenantQuotas ListVmImageCopies",
+    "another method tells the same": "FollowOperation ListVmImageCopies",
     "the role cluster does it, by the command": "EnterCluster LeaveCluster CreateEnrolment",
     "daemons say it to each other, or do it by themselves": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "

@@ -40,6 +40,27 @@
       register: it
       failed_when: it.actions != ['update description']
 
+    - name: Use aliases
+      blixard.core.vms:
+        defaults: {state: running, cores: 1, disk_mib: ""}
+        vms: [{name: a, memory_mib: 96}]
+      register: it
+      failed_when: it is failed or it is changed
+
+    - name: Give an option and its alias
+      blixard.core.vm: {name: a, vcpus: 1, cores: 2}
+      register: it
+      failed_when: "'vcpus is set more than once' not in it.msg"
+
+    - name: Give URLs with secrets
+      blixard.core.image:
+        name: gone
+        state: absent
+        url: "https://me:{{ lookup('env', 'SECRET') }}@images.example/a.raw?key={{ lookup('env', 'SECRET') }}"
+        checksum: "https://images.example/SHA256SUMS?key={{ lookup('env', 'SECRET') }}"
+        transport: "{{ item }}"
+      loop: [controller, target]
+
     - name: Leave the list of a set empty by mistake
       blixard.core.vms: {vms: "{{ item }}", selector: {set: web}, purge: true}
       loop: ["", null]

@@ -33,6 +33,39 @@ def test_a_token_works_until_it_is_replaced_or_revoked(task: Task, remote: Task)
     remote("vm_info", fails=True, token=second["secret"])
 
 
+def test_the_diff_of_a_token_has_its_lifetime(task: Task) -> None:
+    token = partial(task, "token", name="timed", role="viewer", ttl="36h")
+    planned = token(check=True)["diff"]["after"]
+    created = token()
+    assert 'ttl: "36h"' in planned
+    assert created["diff"]["after"] == planned.replace(
+        "(assigned on creation)", created["token"]["id"]
+    )
+    replaced = token(check=True, ttl=None, regenerate="always")["diff"]
+    assert replaced["before"] == created["diff"]["after"]
+    assert 'ttl: "unlimited"' in replaced["after"]
+
+
+def test_tokens_policies_and_quotas_are_listed(task: Task) -> None:
+    for regenerate in ("never", "always"):
+        newest = task("token", name="listed", role="viewer", regenerate=regenerate)["token"]
+    assert task("token_info", name="listed")["tokens"] == [dict(newest, active=True)]
+    both = task("token_info", name="listed", include_inactive=True)["tokens"]
+    assert sorted(token["active"] for token in both) == [False, True]
+
+    text = 'forbid (principal, action == Action::"VmService/ResetVm", resource);'
+    policy = task("policy", name="listed", text=text)["policy"]
+    assert task("policy_info", name="listed")["policies"] == [policy]
+    assert policy in task("policy_info")["policies"]
+    task("policy", name="listed", state="absent")
+    assert task("policy_info", name="listed")["policies"] == []
+
+    quota = task("quota", tenant="listed", vms=4)["quota"]
+    assert task("quota_info", tenant="listed")["quotas"] == [quota]
+    assert quota in task("quota_info")["quotas"]
+    assert task("quota", tenant="listed")["quota"] == quota
+
+
 def test_a_secret_in_a_file(task: Task, remote: Task, tmp_path: Path) -> None:
     file = tmp_path / "new" / "token"
     given = {"name": "filed", "role": "admin", "dest": str(file)}

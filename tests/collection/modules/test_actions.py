@@ -34,4 +34,5 @@ def test_options_files_and_secrets(daemon: DaemonProcess, play: Play, tmp_path: 
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr
     assert "hush-hush" not in said and "blx_" not in said.replace(f"{os.sep}blx_", "")
     assert "+++ after: vm a" in said
+    assert said.count("images.example/a.raw") >= 2, "the rest of a URL is shown"
     assert said.count(f"PUT {tmp_path}/one.raw") == 1, "content that the cluster has is not sent"

@@ -22,8 +22,11 @@ action_groups:
     - blixard_operation_info
     - blixard_operation_wait
     - blixard_policy
+    - blixard_policy_info
     - blixard_quota
+    - blixard_quota_info
     - blixard_token
+    - blixard_token_info
     - blixard_vm
     - blixard_vm_adopt
     - blixard_vm_copy
@@ -79,10 +82,16 @@ plugin_routing:
       redirect: blixard.core.blixard_operation_wait
     policy:
       redirect: blixard.core.blixard_policy
+    policy_info:
+      redirect: blixard.core.blixard_policy_info
     quota:
       redirect: blixard.core.blixard_quota
+    quota_info:
+      redirect: blixard.core.blixard_quota_info
     token:
       redirect: blixard.core.blixard_token
+    token_info:
+      redirect: blixard.core.blixard_token_info
     vm:
       redirect: blixard.core.blixard_vm
     vm_adopt:
@@ -148,10 +157,16 @@ plugin_routing:
       redirect: blixard.core.blixard_operation_wait
     policy:
       redirect: blixard.core.blixard_policy
+    policy_info:
+      redirect: blixard.core.blixard_policy_info
     quota:
       redirect: blixard.core.blixard_quota
+    quota_info:
+      redirect: blixard.core.blixard_quota_info
     token:
       redirect: blixard.core.blixard_token
+    token_info:
+      redirect: blixard.core.blixard_token_info
     vm:
       redirect: blixard.core.blixard_vm
     vm_adopt:

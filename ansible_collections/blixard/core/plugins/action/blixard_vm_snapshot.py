@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_SNAPSHOT
-from ansible_collections.blixard.core.plugins.module_utils._snapshot import ensure
+from ansible_collections.blixard.core.plugins.module_utils._snapshot_retention import ensure
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
 
 

@@ -35,6 +35,8 @@ options:
     description:
       - PEM file with the authority of the cluster's certificates. Without it the authorities
         known to the system are used.
+      - Certificates are always verified. There is no option C(validate_certs), because an unverified server would
+        receive the token. Copy C(/var/lib/blixard/ca.pem) from a node, or use an V(ssh://) endpoint.
       - If not set, the environment variable E(BLIXARD_CA_FILE) is used.
     type: path
   caller:

@@ -59,14 +59,14 @@ VM = {
         name={"type": "str", "required": True},
         state={
             "type": "str",
-            "choices": ["present", "absent", "started", "stopped", "paused", "restarted"],
+            "choices": ["present", "absent", "started", "stopped", "paused", "restarted", "running"],
             "default": "present",
         },
         image={"type": "str"},
         tenant={"type": "str"},
-        vcpus={"type": "int"},
-        memory={"type": "str"},
-        disk={"type": "str"},
+        vcpus={"type": "int", "aliases": ["cores"]},
+        memory={"type": "str", "aliases": ["memory_mib"]},
+        disk={"type": "str", "aliases": ["disk_mib"]},
         nics={
             "type": "list",
             "elements": "dict",
@@ -96,7 +96,7 @@ VM = {
         firmware={"type": "str", "choices": ["bios", "uefi"]},
         graphics={"type": "str", "choices": ["none", "vnc"]},
         max_vcpus={"type": "int"},
-        max_memory={"type": "str"},
+        max_memory={"type": "str", "aliases": ["max_memory_mib"]},
         disks={
             "type": "list",
             "elements": "dict",
@@ -209,9 +209,13 @@ IMAGE_INFO = {
 
 VM_SNAPSHOT = {
     "argument_spec": _with_connection(
-        name={"type": "str", "required": True},
-        snapshot={"type": "str", "required": True},
-        state={"type": "str", "choices": ["present", "absent", "reverted"], "default": "present"},
+        name={"type": "str", "required": True, "aliases": ["vm"]},
+        snapshot={"type": "str"},
+        state={"type": "str", "choices": ["present", "absent", "reverted", "pruned"], "default": "present"},
+        keep={
+            "type": "dict",
+            "options": {"last": {"type": "int"}, "within": {"type": "str"}, "prefix": {"type": "str"}},
+        },
         description={"type": "str"},
         power={
             "type": "str",
@@ -220,7 +224,13 @@ VM_SNAPSHOT = {
         },
         wait={"type": "bool", "default": True},
         wait_timeout={"type": "float", "default": 300.0},
-    )
+    ),
+    "required_if": [
+        ("state", "present", ("snapshot",)),
+        ("state", "absent", ("snapshot",)),
+        ("state", "reverted", ("snapshot",)),
+        ("state", "pruned", ("keep",)),
+    ],
 }
 
 VM_MIGRATE = {
@@ -589,4 +599,12 @@ TOKEN = {
         dest={"type": "path"},
     ),
     "required_if": [("state", "present", ("role",))],
+}
+
+QUOTA_INFO = {"argument_spec": _with_connection(tenant={"type": "str"})}
+
+POLICY_INFO = {"argument_spec": _with_connection(name={"type": "str"})}
+
+TOKEN_INFO = {
+    "argument_spec": _with_connection(name={"type": "str"}, include_inactive={"type": "bool", "default": False})
 }

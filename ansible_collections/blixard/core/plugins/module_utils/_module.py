@@ -11,6 +11,14 @@ from typing import Any, Callable
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._redaction import url_secrets, without_secrets
+
+
+class UrlModule(AnsibleModule):
+    """A module with URLs among its options. Ansible writes the options to the target's system log."""
+
+    def log(self, msg: str, log_args: dict | None = None) -> None:
+        super().log(*without_secrets([msg, log_args], url_secrets(self.params)))
 
 
 def finish(module: AnsibleModule, perform: Callable[..., dict], *more: Any) -> None:
@@ -19,6 +27,10 @@ def finish(module: AnsibleModule, perform: Callable[..., dict], *more: Any) -> N
         result = perform(client_for(module.params), module.params, *more)
     except ApiError as error:
         result = error.result()
+    secrets = url_secrets(module.params)
+    if secrets:
+        result = without_secrets(result, secrets)
+        module.params = without_secrets(module.params, secrets)  # Ansible returns them as the invocation
     for warning in result.pop("warnings", ()):
         module.warn(warning)
     if result.get("failed"):

@@ -49,9 +49,10 @@ def _cordoned(client, params, check_mode, node):
         return _result(node, node["state"], False, "{0} takes no new VMs already".format(name))
     after = "cordoned" if node["state"] == "active" else node["state"]
     if check_mode:
-        return _result(node, after, True, "{0} would take no new VMs".format(name))
+        return _result(node, after, True, "{0} would take no new VMs".format(name), reason=reason)
     reply = client.call(CORDON, {"name": name, "reason": reason or ""})
-    result = _result(node, after, True, "{0} takes no new VMs".format(name), notes=reply.get("warnings", ()))
+    notes = reply.get("warnings", ())
+    result = _result(node, after, True, "{0} takes no new VMs".format(name), notes=notes, reason=reason)
     return dict(result, node=_node(client, name))
 
 
@@ -68,7 +69,7 @@ def _drained(client, params, check_mode, node):
     operation, changed, notes = _begin(client, DRAIN, request, params, check_mode)
     if check_mode:
         changed = node["state"] == "active" or any(one["way"] != "leave" for one in _steps(operation))
-    result = _result(node, "drained", changed, "", operation, notes)
+    result = _result(node, "drained", changed, "", operation, notes, params["reason"])
     if check_mode:
         expected = _expected(operation) if operation else "no guest is on"
         result["msg"] = "{0} would be drained: {1}".format(name, expected)
@@ -165,10 +166,13 @@ def _finished(client, params, result):
     return operation
 
 
-def _result(node, state, changed, msg, operation=None, notes=()):
+def _result(node, state, changed, msg, operation=None, notes=(), reason=None):
     header = "node " + node["name"]
     moves = [one for one in _steps(operation) if one["way"] in MOVES]
     before, after = ["state: " + node["state"]], ["state: " + (state if changed else node["state"])]
+    new_reason = "" if state == "active" else (changed and reason) or node["reason"]
+    before += ["reason: " + node["reason"]] if node["reason"] else []
+    after += ["reason: " + new_reason] if new_reason else []
     if moves:
         home = operation["target"]  # where VMs return to, they are elsewhere before
         before += ["{0}: {1}".format(one["name"], "elsewhere" if home else node["name"]) for one in moves]

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Iterable
 
+from ansible_collections.blixard.core.plugins.module_utils._change import diff
+
 
 def outline(request: dict, fields: Iterable[str]) -> dict:
     """A VM with the keys of a real one, from an ApplyVm request. Unknown `fields` of its spec are None."""
@@ -42,3 +44,19 @@ def outline(request: dict, fields: Iterable[str]) -> dict:
         "platform": 0,
         "home": home,
     }
+
+
+def requested_changes(request: dict, vm: dict | None) -> dict:
+    """A diff of the values that an ApplyVm request sets. `vm` is the existing VM, if there is one."""
+    after = dict(request["spec"])
+    options = ("tenant", "on_node", "clone_of", "from_snapshot", "new_name", "new_tenant")
+    after.update({key.replace("on_node", "node"): request[key] for key in options if request.get(key)})
+    if request["state"] != "present":
+        after["power"] = {"started": "running", "restarted": "running"}.get(request["state"], request["state"])
+    before = None
+    if vm:
+        current = {**vm["spec"], **{key: vm.get(key) for key in ("tenant", "node", "power")}}
+        before = {key: current[key] for key in after if key in current and key != "user_data"}
+    if after.get("user_data"):
+        after["user_data"] = "(hidden)"
+    return diff("vm " + after["name"], before, after)

@@ -33,3 +33,11 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         reply = client.call("PolicyService/SetPolicy", {"name": name, "text": text})
         policy = reply["policy"]
     return dict(result, policy=policy, warnings=reply["warnings"])
+
+
+def info(client: Client, params: dict) -> dict:
+    """All policies, or the policy with the given name."""
+    policies = client.call("PolicyService/ListPolicies", {})["policies"]
+    policies = [policy for policy in policies if params["name"] in (None, policy["name"])]
+    count = "1 policy" if len(policies) == 1 else f"{len(policies)} policies"
+    return {"changed": False, "policies": policies, "msg": count}

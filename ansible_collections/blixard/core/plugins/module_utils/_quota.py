@@ -9,7 +9,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._change import change
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import mib
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
 
 FIELDS = {"vms": "vms", "vcpus": "vcpus", "memory": "memory_mib", "disk": "disk_mib", "images": "images"}
 """Option of the module -> field of Amounts."""
@@ -42,6 +42,15 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     else:
         reply = client.call("QuotaService/SetTenantQuota", dict(tenant, **wanted))
     return dict(result, quota=reply["quota"], warnings=reply["warnings"])
+
+
+def info(client: Client, params: dict) -> dict:
+    """The quota that applies to one tenant, or all quotas that the caller may see."""
+    if params["tenant"]:
+        quotas = [client.call("QuotaService/GetTenantQuota", {"tenant": params["tenant"]})["quota"]]
+    else:
+        quotas = client.call("QuotaService/ListTenantQuotas", {})["quotas"]
+    return {"changed": False, "quotas": quotas, "msg": counted(len(quotas), "quota")}
 
 
 def _shown(quota: dict) -> dict:

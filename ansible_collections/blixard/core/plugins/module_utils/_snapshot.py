@@ -34,7 +34,10 @@ def ensure(client, params, check_mode):
     except ApiError as error:
         if not check_mode:
             raise
-        unknown = {"diff": _texts("", ""), "snapshot": None, "vm": None}
+        wanted = {"name": params["snapshot"], "description": params["description"] or ""}
+        after = _yaml(wanted) if params["state"] == "present" else _lines({"reverted_to": params["snapshot"]})
+        texts = dict(_texts("", after), before_header=_header(params), after_header=_header(params))
+        unknown = {"diff": texts, "snapshot": None, "vm": None}
         return dict(unknown, **error.foreseen(params["name"]))
     result = {
         "changed": reply["changed"],

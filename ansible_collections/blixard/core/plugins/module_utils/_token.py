@@ -14,7 +14,7 @@ from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._files import replacing
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
-from ansible_collections.blixard.core.plugins.module_utils._text import seconds
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds
 
 CREATE, REVOKE = "TokenService/CreateToken", "TokenService/RevokeToken"
 _RIGHTS = ("role", "tenants", "delegated")
@@ -36,7 +36,7 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
         raise ApiError("invalid_argument", message)
     if check_mode:
         planned = dict(wanted, id="", created_at_ms=0, expires_at_ms=0, revoked=False)
-        return _result(params, old, planned, check_mode)
+        return _result(params, old, planned, check_mode, request["ttl_seconds"])
     if not params["dest"]:
         new, secret = _create(client, request, old)
         return dict(_result(params, old, new, check_mode), secret=secret)
@@ -46,11 +46,22 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
     return _result(params, old, new, check_mode)
 
 
-def _active(client: Client, name: str) -> dict | None:
+def info(client: Client, params: dict) -> dict:
+    """The tokens that match the options, each with the key `active`."""
     now_ms = client.call(HEALTH, {})["now_ms"]  # the cluster's clock decides what has expired
-    for token in client.call("TokenService/ListTokens", {})["tokens"]:
-        if token["name"] == name and not token["revoked"] and not 0 < token["expires_at_ms"] <= now_ms:
-            return token
+    tokens = [
+        dict(token, active=not token["revoked"] and not 0 < token["expires_at_ms"] <= now_ms)
+        for token in client.call("TokenService/ListTokens", {})["tokens"]
+        if params["name"] in (None, token["name"])
+    ]
+    tokens = [token for token in tokens if token["active"] or params["include_inactive"]]
+    return {"changed": False, "tokens": tokens, "msg": counted(len(tokens), "token")}
+
+
+def _active(client: Client, name: str) -> dict | None:
+    for token in info(client, {"name": name, "include_inactive": False})["tokens"]:
+        del token["active"]
+        return token
     return None
 
 
@@ -107,6 +118,17 @@ def _create(client: Client, request: dict, old: dict | None) -> tuple[dict, str]
     return reply["token"], f"blx_{request['id']}_{secret}"
 
 
-def _result(params: dict, old: dict | None, new: dict | None, check_mode: bool) -> dict:
-    before, after = (one and {key: one[key] for key in ("id", *_RIGHTS)} for one in (old, new))
+def _result(params: dict, old: dict | None, new: dict | None, check_mode: bool, planned_ttl: int = 0) -> dict:
+    before, after = old and _shown(old), new and _shown(new, planned_ttl)
     return dict(change(f"token {params['name']}", before, after, check_mode), token=new, secret=None)
+
+
+def _shown(token: dict, planned_ttl: int = 0) -> dict:
+    """A token as the diff shows it. In check mode a new token has no id and no times yet."""
+    ttl = (token["expires_at_ms"] - token["created_at_ms"]) // 1000 if token["expires_at_ms"] else planned_ttl
+    size, unit = next(pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if ttl % pair[0] == 0)
+    return {
+        "id": token["id"] or "(assigned on creation)",
+        **{key: token[key] for key in _RIGHTS},
+        "ttl": f"{ttl // size}{unit}" if ttl else "unlimited",
+    }

@@ -11,7 +11,7 @@ import time
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._home import bring
-from ansible_collections.blixard.core.plugins.module_utils._planned import outline
+from ansible_collections.blixard.core.plugins.module_utils._planned import outline, requested_changes
 from ansible_collections.blixard.core.plugins.module_utils._text import (
     brief_line,
     mib,
@@ -55,6 +55,8 @@ SPEC_FIELDS = {
 }
 """Option of the module -> field of VmSpec."""
 
+STATE_ALIASES = {"running": "started"}
+
 REACHED = {
     "started": "running",
     "stopped": "stopped",
@@ -88,6 +90,7 @@ def ensure(client, params, check_mode):
 
     :raises ApiError: with `partial` set to the result so far once something was applied.
     """
+    params = dict(params, state=STATE_ALIASES.get(params["state"], params["state"]))
     name, state = params["name"], params["state"]
     conditions = _conditions(params)
     request = _request(with_user_data(params), check_mode)
@@ -99,7 +102,9 @@ def ensure(client, params, check_mode):
             raise
         if error.field == "spec.image" and params["image"] is None:
             error.code = "not_found"  # the VM itself, which only an image could make
-        return {**_result(name, _UNKNOWN), **error.foreseen(name), **_planned(request, _UNKNOWN)}
+        foreseen = error.foreseen(name)
+        changes = requested_changes(request, find(client, name))
+        return {**_result(name, _UNKNOWN), **foreseen, **_planned(request, _UNKNOWN), "diff": changes}
     result = _result(name, reply)
     if params["new_name"] and not check_mode:
         params = dict(params, name=params["new_name"])

@@ -15,7 +15,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
 from ansible_collections.blixard.core.plugins.module_utils._text import counted, text_map
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure as ensure_vm
-from ansible_collections.blixard.core.plugins.module_utils._vm import info
+from ansible_collections.blixard.core.plugins.module_utils._vm import STATE_ALIASES, info
 
 CONCURRENCY_MAX = 64
 FAILURES_SHOWN = 5
@@ -61,6 +61,7 @@ def _merged(params: dict, item: dict, selector: dict) -> dict:
     defaults = params["defaults"] or {}
     for layer in (defaults, item):
         options.update((name, value) for name, value in layer.items() if value is not None)
+    options["state"] = STATE_ALIASES.get(options["state"], options["state"])
     if options["state"] != "started" and item.get("state") not in (None, defaults.get("state")):
         # The default conditions were written for another state.
         options.update(wait_for=item.get("wait_for"), wait_for_console=item.get("wait_for_console"))

@@ -267,14 +267,13 @@ error:
       sample: unix:///run/blixard/api.sock
 """
 
-from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE
 from ansible_collections.blixard.core.plugins.module_utils._image import ensure
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import UrlModule, finish
 
 
 def main():
-    module = AnsibleModule(supports_check_mode=True, **IMAGE)
+    module = UrlModule(supports_check_mode=True, **IMAGE)
     finish(module, ensure, module.check_mode)
 
 

@@ -13,7 +13,7 @@ version_added: "0.9.0"
 description:
   - Limits what a tenant may have. V(0) means no limit. A tenant that is above a new limit keeps what it has.
   - Limits that are not given stay as they are; a new quota takes them from the default quota. Without any
-    limit the task only returns the tenant's limits and usage.
+    limit the task changes nothing. Use M(blixard.core.blixard_quota_info) to read limits and usage.
   - Needs Blixard 0.9.0 or later.
 options:
   tenant:

@@ -23,6 +23,7 @@ options:
     description:
       - V(present) makes sure that the VM exists and leaves its power alone; a new VM is not started.
       - V(started) and V(stopped) also make sure that it exists, which needs O(image) for a new VM.
+      - V(running) is another name for V(started). Added in version 0.11.0.
       - V(paused) makes sure that a VM that runs is paused. It keeps its memory, and V(started) lets
         it go on. A VM that is off cannot be paused. Added in version 0.2.0.
       - V(restarted) shuts the guest down, within O(stop_timeout) or, with O(force=true), at once,
@@ -31,7 +32,7 @@ options:
       - V(absent) deletes the VM with its root disk and keeps its volumes. A guest that runs is shut down first, within
         O(stop_timeout) or, with O(force=true), at once.
     type: str
-    choices: [present, absent, started, stopped, paused, restarted]
+    choices: [present, absent, started, stopped, paused, restarted, running]
     default: present
   image:
     description: Image to make the disk from, as V(name:version). Needed for a new VM.
@@ -49,12 +50,14 @@ options:
       - A running guest takes up more of them at once, up to O(max_vcpus). Fewer, or more than
         that, take effect at its next start.
     type: int
+    aliases: [cores]
   memory:
     description:
       - Memory in MiB, or with a unit, as V(512MiB) or V(2GiB).
       - A running guest with O(max_memory) follows at once, up to that; without it, at its next
         start. It follows by its balloon driver, which Linux has.
     type: str
+    aliases: [memory_mib]
   max_vcpus:
     description:
       - How many virtual CPUs the guest can have without a restart; V(0) stands for O(vcpus).
@@ -66,6 +69,7 @@ options:
         O(memory). The node must have it. Changes take effect at the next start. Added in version
         0.2.0.
     type: str
+    aliases: [max_memory_mib]
   firmware:
     description:
       - What starts the guest's boot loader; the image must suit it. Changes take effect at the
@@ -143,6 +147,7 @@ options:
       - Size of the disk in MiB, or with a unit, as V(10GiB). Without it, as large as the image.
       - The disk of an existing VM can grow, which a running guest sees at once. It never shrinks.
     type: str
+    aliases: [disk_mib]
   nics:
     description:
       - All network interfaces, in order; those not listed are removed. A VM that runs gets, loses

@@ -20,18 +20,37 @@ options:
     description: Name of the VM.
     type: str
     required: true
+    aliases: [vm]
   snapshot:
-    description: Name of the snapshot, of the characters that names of VMs have.
+    description: Name of the snapshot, of the characters that names of VMs have. Required unless O(state=pruned).
     type: str
-    required: true
   state:
     description:
       - V(present) takes the snapshot, unless there is one of that name. One that failed is taken again.
       - V(absent) deletes it.
       - V(reverted) takes the VM back to it, each time; what the VM did since is lost.
+      - V(pruned) only applies O(keep). Added in version 0.11.0.
     type: str
-    choices: [present, absent, reverted]
+    choices: [present, absent, reverted, pruned]
     default: present
+  keep:
+    description:
+      - Retention rules. A snapshot is deleted unless at least one rule keeps it. Set O(keep.last), O(keep.within) or both.
+      - With O(state=present), the rules are applied after the new snapshot is complete. The snapshot named by
+        O(snapshot) is never deleted.
+      - Snapshots that have failed or are still being taken are neither counted nor deleted. Requires O(wait=true).
+    type: dict
+    version_added: "0.11.0"
+    suboptions:
+      last:
+        description: Keep this many of the newest snapshots.
+        type: int
+      within:
+        description: Keep the snapshots that are at most this old, such as V(12h) or V(7d).
+        type: str
+      prefix:
+        description: Apply the rules only to snapshots whose names begin with this text. The default is all snapshots.
+        type: str
   description:
     description: Free text to keep with a new snapshot.
     type: str
@@ -94,6 +113,18 @@ EXAMPLES = r"""
     name: web1
     snapshot: before-upgrade
     state: absent
+
+- name: Take a nightly snapshot, and keep those of the last week but at least three
+  blixard.core.blixard_vm_snapshot:
+    name: web1
+    snapshot: nightly-{{ now(fmt='%Y%m%d') }}
+    keep: {prefix: nightly-, within: 7d, last: 3}
+
+- name: Delete all but the five newest snapshots
+  blixard.core.blixard_vm_snapshot:
+    name: web1
+    state: pruned
+    keep: {last: 5}
 """
 
 RETURN = r"""
@@ -111,6 +142,13 @@ snapshot:
     disk_mib: 20480
     code: ""
     message: ""
+pruned:
+  description: Names of the snapshots that O(keep) deleted, oldest first.
+  returned: success
+  type: list
+  elements: str
+  sample: [nightly-20260101]
+  version_added: "0.11.0"
 vm:
   description: The VM, when it was looked at; else null.
   returned: success
@@ -153,7 +191,7 @@ error:
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_SNAPSHOT
 from ansible_collections.blixard.core.plugins.module_utils._module import finish
-from ansible_collections.blixard.core.plugins.module_utils._snapshot import ensure
+from ansible_collections.blixard.core.plugins.module_utils._snapshot_retention import ensure
 
 
 def main():

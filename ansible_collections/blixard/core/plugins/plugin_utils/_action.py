@@ -17,11 +17,10 @@ from ansible_collections.blixard.core.plugins.module_utils._argspec import CONNE
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._http import read_endpoints
+from ansible_collections.blixard.core.plugins.module_utils._redaction import without_secrets
+from ansible_collections.blixard.core.plugins.plugin_utils._aliases import without_aliases
 from ansible_collections.blixard.core.plugins.plugin_utils._empty import without_empty
-from ansible_collections.blixard.core.plugins.plugin_utils._secrets import (
-    secrets_of,
-    without_secrets,
-)
+from ansible_collections.blixard.core.plugins.plugin_utils._secrets import secrets_of
 from ansible_collections.blixard.core.plugins.plugin_utils._spellings import respelled
 from ansible_collections.blixard.core.plugins.plugin_utils._texts import as_texts
 
@@ -72,7 +71,11 @@ class ApiAction(ActionBase):
     def run(self, tmp=None, task_vars=None):
         result = super().run(tmp, task_vars)
         spec = self.SPEC["argument_spec"]
-        args, warnings = as_texts(spec, without_empty(spec, self._task.args))
+        try:
+            args = without_aliases(spec, self._task.args)
+        except ValueError as error:
+            return dict(result, failed=True, msg=str(error))
+        args, warnings = as_texts(spec, without_empty(spec, args))
         try:
             args, more = respelled(spec, self.prepared(args))
         except ApiError as error:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 _EMPTY_IS_A_VALUE = ("cdrom", "content", "description", "network_config", "reason", "user_data")
-_SELECTING = ("name", "version", "tenants")
+_SELECTING = ("name", "version", "tenants", "prefix")
 """Without these a task would act on other things, or on more."""
 
 

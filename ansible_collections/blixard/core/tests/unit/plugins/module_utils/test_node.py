@@ -61,7 +61,7 @@ def test_a_node_is_emptied_and_each_vm_has_its_line(api, client):
     ]
     assert (result["changed"], result["node"]["state"]) == (True, "drained")
     assert result["diff"]["before"] == "state: active\nweb1: demo1\n"
-    assert result["diff"]["after"] == "state: drained\nweb1: demo2\n"
+    assert result["diff"]["after"] == "state: drained\nreason: new memory\nweb1: demo2\n"
 
 
 def test_a_drained_node_is_left_alone(api, client):

@@ -78,6 +78,7 @@ def test_only_the_options_given_are_sent(api, client):
 )
 def test_check_mode_foresees_what_earlier_tasks_bring(api, client, code, field, given):
     api.script(APPLY, error(code, "it is not there", field=field))
+    api.script("VmService/GetVmStatus", error("not_found", "no VM web1", status=404))
     result = run(client, check_mode=True, **given)
     assert (result["changed"], result["vm"]["spec"]["name"]) == (True, "web1")
     assert field.replace("spec.", "") + ": it is not there" in result["warnings"][0]

@@ -1,0 +1,88 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Deletes the snapshots of a VM that no retention rule keeps."""
+
+from __future__ import annotations
+
+from ansible_collections.blixard.core.plugins.module_utils import _snapshot
+from ansible_collections.blixard.core.plugins.module_utils._change import diff
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
+from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds
+
+
+def ensure(client: Client, params: dict, check_mode: bool) -> dict:
+    """The result of blixard_vm_snapshot: first its `state`, then the rules of `keep`.
+
+    :raises ApiError: with `partial` set to the result so far.
+    """
+    if params["keep"] is None:
+        return dict(_snapshot.ensure(client, params, check_mode), pruned=[])
+    last, within_ms = _rules(params)
+    result = {"changed": False, "snapshot": None, "vm": None, "msg": "", "pruned": []}
+    if params["state"] == "present":
+        # If the new snapshot fails, this raises and the old ones stay.
+        result.update(_snapshot.ensure(client, params, check_mode))
+    try:
+        before, ready = _candidates(client, params, result, check_mode)
+        now_ms = client.call(HEALTH, {})["now_ms"]  # the cluster's clock wrote the creation times
+        for name in expired(ready, last, within_ms, now_ms):
+            if name != params["snapshot"]:
+                _snapshot.ensure(client, dict(params, snapshot=name, state="absent"), check_mode)
+                result["pruned"].append(name)
+                result["changed"] = True
+    except ApiError as error:
+        raise error.after(result)
+    if result["pruned"]:
+        after = [snapshot["name"] for snapshot in ready if snapshot["name"] not in result["pruned"]]
+        texts = ("".join(f"- {name}\n" for name in names) for names in (before, after))
+        result["diff"] = diff(f"snapshots of vm {params['name']}", *texts)
+    summary = f"{counted(len(result['pruned']), 'old snapshot')} {'would be deleted' if check_mode else 'deleted'}"
+    return dict(result, msg="; ".join(filter(None, (result["msg"], summary))))
+
+
+def expired(snapshots: list[dict], last: int, within_ms: int, now_ms: int) -> list[str]:
+    """The names of the snapshots that neither rule keeps. `snapshots` is ordered from oldest to newest."""
+    older = snapshots[: max(0, len(snapshots) - last)]
+    return [old["name"] for old in older if not within_ms or now_ms - old["created_at_ms"] > within_ms]
+
+
+def _rules(params: dict) -> tuple[int, int]:
+    """The count and the age in milliseconds. 0 means that the rule is not set."""
+    keep = params["keep"]
+    if params["state"] not in ("present", "pruned"):
+        raise ApiError("invalid_argument", "requires state=present or state=pruned", field="keep")
+    if not params["wait"]:
+        message = "requires wait=true, because old snapshots are deleted one at a time after the new one is complete"
+        raise ApiError("invalid_argument", message, field="keep")
+    if keep["prefix"] == "":
+        message = "is empty. Omit the option to apply the rules to all snapshots"
+        raise ApiError("invalid_argument", message, field="keep.prefix")
+    last, within = keep["last"] or 0, seconds("keep.within", keep["within"] or "0")
+    if last < 0:
+        raise ApiError("invalid_argument", "must not be negative", field="keep.last")
+    if not last and not within:
+        raise ApiError("invalid_argument", "would delete every snapshot. Set last or within above 0", field="keep")
+    return last, within * 1000
+
+
+def _candidates(client: Client, params: dict, result: dict, check_mode: bool) -> tuple[list[str], list[dict]]:
+    """The complete snapshots that the rules cover, oldest first: their names before the task, and themselves now."""
+    try:
+        listed = client.call(_snapshot.LIST, {"name": params["name"]})["snapshots"]
+    except ApiError as error:
+        if not check_mode:
+            raise
+        result["warnings"] = error.foreseen(params["name"])["warnings"]
+        listed = []
+    prefix = params["keep"]["prefix"] or ""
+    # The API lists snapshots in the order of their creation, which holds even if a clock was set back.
+    ready = [found for found in listed if found["state"] == "ready" and found["name"].startswith(prefix)]
+    new = params["snapshot"] if result["changed"] else None
+    before = [found["name"] for found in ready if found["name"] != new]
+    if new and check_mode and new.startswith(prefix):
+        ready.append({"name": new, "created_at_ms": float("inf")})
+    return before, ready

@@ -1,0 +1,71 @@
+#!/usr/bin/python
+
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from __future__ import annotations
+
+DOCUMENTATION = r"""
+module: blixard_policy_info
+short_description: List the access policies of a Blixard cluster
+version_added: "0.11.0"
+description:
+  - Returns the stored and the built-in Cedar policies.
+options:
+  name:
+    description: Only the policy with this name. The list is empty if there is none.
+    type: str
+attributes:
+  check_mode:
+    support: full
+  diff_mode:
+    support: N/A
+    details: This module changes nothing.
+  action:
+    support: full
+extends_documentation_fragment:
+  - blixard.core.attributes
+  - blixard.core.connection
+author:
+  - Blixard contributors (@blixard)
+seealso:
+  - module: blixard.core.blixard_policy
+"""
+
+EXAMPLES = r"""
+- name: List all policies
+  blixard.core.blixard_policy_info:
+  register: found
+"""
+
+RETURN = r"""
+policies:
+  description: The policies, each with the keys of RV(blixard.core.blixard_policy#module:policy).
+  type: list
+  returned: success
+  elements: dict
+msg:
+  description: A short summary.
+  type: str
+  returned: always
+  sample: 2 policies
+error:
+  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  type: dict
+  returned: failure
+"""
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.blixard.core.plugins.module_utils._argspec import POLICY_INFO
+from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._policy import info
+
+
+def main() -> None:
+    module = AnsibleModule(supports_check_mode=True, **POLICY_INFO)
+    finish(module, info)
+
+
+if __name__ == "__main__":
+    main()
