@@ -26,7 +26,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     try:
         versions = {name: version(name) for name in ("aioquic", "grpcio", "uvloop")}
     except PackageNotFoundError as missing:
-        raise CannotMeasure("uvloop is missing: install blixard[uvloop]") from missing
+        raise CannotMeasure("uvloop is missing: pip install uvloop") from missing
     import uvloop  # noqa: PLC0415 - an extra
 
     rounds, calls = (5, 2000) if quick else (9, 3000)

@@ -77,7 +77,7 @@ def _ssh(address: Address, credentials: Credentials) -> Endpoint:
     except ImportError as error:
         raise invalid(
             "endpoint",
-            f"{address} needs the Python package paramiko ({error}): pip install 'blixard[ssh]'",
+            f"{address} needs the Python package paramiko ({error}): pip install paramiko",
         ) from error
     return HttpClient.through(Tunnel(address), str(address), caller=credentials.caller)
 

@@ -47,8 +47,8 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     event_loop: Annotated[
         Literal["asyncio", "uvloop"],
         _meta(
-            "What runs the daemon's network code. uvloop is faster, and has to be installed: the "
-            "extra blixard[uvloop]."
+            "What runs the daemon's network code. uvloop is faster, and has to be installed: "
+            "pip install uvloop."
         ),
     ] = "asyncio"
     labels: Annotated[

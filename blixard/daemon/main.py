@@ -66,7 +66,7 @@ def _event_loop(name: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
         import uvloop  # noqa: PLC0415 - an extra
     except ImportError:
         print(  # noqa: T201 - as every other bad setting
-            "blixardd: node.event_loop: uvloop is not installed: pip install 'blixard[uvloop]'",
+            "blixardd: node.event_loop: uvloop is not installed: pip install uvloop",
             file=sys.stderr,
         )
         sys.exit(EXIT_CONFIG)

@@ -16,10 +16,11 @@ tags:
   - libvirt
   - kvm
 dependencies: {}
-repository: https://github.com/blixard/blixard
-documentation: https://github.com/blixard/blixard/tree/main/docs
-homepage: https://github.com/blixard/blixard
-issues: https://github.com/blixard/blixard/issues
+# Galaxy's format requires these URLs. Blixard has no public address, so they use a reserved domain.
+repository: https://blixard.example/blixard.git
+documentation: https://blixard.example/docs
+homepage: https://blixard.example
+issues: https://blixard.example/issues
 build_ignore:
   - .gitignore
   - changelogs/.plugin-cache.yaml

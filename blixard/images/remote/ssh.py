@@ -126,7 +126,7 @@ class Sftp:
             from blixard.images.remote import ssh_session  # noqa: PLC0415
         except ImportError as error:
             raise _no_access(
-                f"sftp needs the Python package paramiko ({error}): pip install 'blixard[ssh]'"
+                f"sftp needs the Python package paramiko ({error}): pip install paramiko"
             ) from error
         text = await in_thread(lambda: _text(known_file))
         key = await in_thread(lambda: ssh_session.private_key(key_file))

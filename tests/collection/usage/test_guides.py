@@ -25,7 +25,6 @@ from tests.collection.usage.shell import Shell
 COLLECTION = ROOT / "ansible_collections/blixard/core"
 PAGES = COLLECTION / "docs/docsite/rst"
 GUIDES = ("first_cluster", "day_two", "disaster")
-REPOSITORY = "git+https://github.com/blixard/blixard.git"
 BLOCK = re.compile(r"^\.\. code-block:: \S+\n(?:   :caption: (\S+)\n)?\n((?:   .*\n|\n)+)", re.M)
 # The stand-in hosts are this machine, where nothing may be installed. tests/lab runs the real role.
 NODE_TASKS = [{"ansible.builtin.assert": {"that": "blixard_wheel_path is file"}}]
@@ -39,8 +38,8 @@ class Reader:
         (collection / "roles/node/tasks/main.yml").write_text(yaml.safe_dump(NODE_TASKS))
         self._shell = shell
         self._places = {
-            f"{REPOSITORY}#/ansible_collections/blixard/core": str(collection),
-            REPOSITORY: str(ROOT),
+            "$CHECKOUT/ansible_collections/blixard/core": str(collection),
+            "$CHECKOUT": str(ROOT),
             # pip needs this machine's settings for its package index.
             "pip wheel": f"HOME={Path.home()} pip wheel",
             **{f"ssh://root@{name}": local for name, local in cluster.endpoints.items()},

@@ -252,7 +252,7 @@ async def test_without_the_extra(
     monkeypatch.setitem(sys.modules, "paramiko", None)
     monkeypatch.delitem(sys.modules, "blixard.images.remote.ssh_session", raising=False)
     monkeypatch.delattr(blixard.images.remote, "ssh_session", raising=False)
-    assert "pip install 'blixard[ssh]'" in await place.refusal(place.url(source))
+    assert "pip install paramiko" in await place.refusal(place.url(source))
 
 
 # --- what a path may lead to

@@ -18,7 +18,7 @@ extends_documentation_fragment:
 requirements:
   - Set as C(stdout_callback) in C(ansible.cfg), or as E(ANSIBLE_STDOUT_CALLBACK).
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 """
 
 import textwrap

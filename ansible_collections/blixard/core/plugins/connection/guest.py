@@ -89,7 +89,7 @@ options:
     vars:
       - name: ansible_blixard_retries
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 """
 
 EXAMPLES = r"""

@@ -3,7 +3,7 @@ DOCUMENTATION:
   name: rolling_forecast
   short_description: Say what a rolling run would move
   version_added: 0.8.0
-  author: Blixard contributors (@blixard)
+  author: Blixard contributors (!UNKNOWN)
   description:
     - Returns a text with the reasons for each host and the way of each VM, then moves, bytes and expected
       time for each choice of which VMs return.

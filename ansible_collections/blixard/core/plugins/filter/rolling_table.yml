@@ -3,7 +3,7 @@ DOCUMENTATION:
   name: rolling_table
   short_description: Say what a rolling run has done
   version_added: 0.8.0
-  author: Blixard contributors (@blixard)
+  author: Blixard contributors (!UNKNOWN)
   description:
     - Returns a table with a line for each host.
     - It is made for the role P(blixard.core.rolling_migration#role).

@@ -3,7 +3,7 @@ DOCUMENTATION:
   name: rolling_turns
   short_description: Put the hosts of a rolling run in order
   version_added: 0.8.0
-  author: Blixard contributors (@blixard)
+  author: Blixard contributors (!UNKNOWN)
   description:
     - Returns lists of hosts that can be out of the cluster at the same time, in the order to take them.
     - Hosts that an earlier run has left half-way come first, the node that leads comes last.

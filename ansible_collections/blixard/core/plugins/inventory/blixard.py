@@ -139,7 +139,7 @@ extends_documentation_fragment:
   - constructed
   - inventory_cache
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 """
 
 EXAMPLES = r"""

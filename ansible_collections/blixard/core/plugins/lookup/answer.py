@@ -23,7 +23,7 @@ options:
     elements: str
     required: true
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 """
 
 EXAMPLES = r"""

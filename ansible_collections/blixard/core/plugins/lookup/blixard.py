@@ -68,7 +68,7 @@ options:
     type: int
     default: 5
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_vm_info
 """

@@ -54,7 +54,7 @@ extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_token
   - module: blixard.core.blixard_policy

@@ -126,7 +126,7 @@ extends_documentation_fragment:
   - blixard.core.backup.vms
   - blixard.core.connection
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_backup_info
   - module: blixard.core.blixard_backup_schedule

@@ -38,7 +38,7 @@ extends_documentation_fragment:
   - blixard.core.backup
   - blixard.core.connection
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_backup
   - module: blixard.core.blixard_backup_schedule

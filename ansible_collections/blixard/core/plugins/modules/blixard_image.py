@@ -149,7 +149,7 @@ extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_image_info
   - module: blixard.core.blixard_vm

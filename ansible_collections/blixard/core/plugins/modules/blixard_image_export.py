@@ -32,7 +32,7 @@ extends_documentation_fragment:
   - blixard.core.connection
   - blixard.core.export_file
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_image
 """

@@ -81,7 +81,7 @@ extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_node_info
   - module: blixard.core.blixard_operation_info

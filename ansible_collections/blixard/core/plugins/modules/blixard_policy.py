@@ -12,7 +12,7 @@ short_description: Manage an access policy of a Blixard cluster
 version_added: "0.9.0"
 description:
   - Stores or removes Cedar policies under a name. They apply as soon as the task returns.
-  - See U(https://github.com/blixard/blixard/blob/main/docs/permissions.md) for what they can say.
+  - See C(docs/permissions.md) in the repository for what they can say.
 options:
   name:
     description: Name of the policy.
@@ -38,7 +38,7 @@ extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_token
   - module: blixard.core.blixard_quota

@@ -41,7 +41,7 @@ extends_documentation_fragment:
   - blixard.core.connection
   - blixard.core.copied_vm
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_domain_info
   - module: blixard.core.blixard_vm_import

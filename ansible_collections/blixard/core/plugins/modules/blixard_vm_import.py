@@ -44,7 +44,7 @@ extends_documentation_fragment:
   - blixard.core.connection
   - blixard.core.copied_vm
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_vm_export
   - module: blixard.core.blixard_vm_adopt

@@ -69,7 +69,7 @@ extends_documentation_fragment:
   - blixard.core.connection
   - blixard.core.vm_set
 author:
-  - Blixard contributors (@blixard)
+  - Blixard contributors (!UNKNOWN)
 seealso:
   - module: blixard.core.blixard_vm
   - module: blixard.core.blixard_vm_info

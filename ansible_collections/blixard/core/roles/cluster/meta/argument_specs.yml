@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: Make one cluster of hosts that run blixardd
     version_added: 0.4.0
-    author: Blixard contributors (@blixard)
+    author: Blixard contributors (!UNKNOWN)
     description:
       - The first host founds the cluster, and the others join it, each with an enrolment token that
         lets one host in. Who is a member already stays one.
@@ -31,7 +31,7 @@ argument_specs:
   remove:
     short_description: Empty a node and remove it from the cluster
     version_added: 0.9.0
-    author: Blixard contributors (@blixard)
+    author: Blixard contributors (!UNKNOWN)
     description:
       - Moves all VMs of the node to other nodes, copies the images that only it has, and removes it.
         The play needs at least one other member of the cluster.

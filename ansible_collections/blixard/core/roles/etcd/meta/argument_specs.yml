@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: Set up Debian's etcd for the log of a Blixard cluster
     version_added: 0.9.0
-    author: Blixard contributors (@blixard)
+    author: Blixard contributors (!UNKNOWN)
     description:
       - The role C(blixard.core.node) runs this one where C(blixard_consensus) is V(etcd).
       - Some of the hosts run a member of etcd, with TLS between members and to clients, compaction, and backups by a
@@ -58,7 +58,7 @@ argument_specs:
   restore:
     short_description: Put etcd back to a backup
     version_added: 0.9.0
-    author: Blixard contributors (@blixard)
+    author: Blixard contributors (!UNKNOWN)
     description:
       - Checks the file, stops all daemons and members, begins a new etcd of the file, and starts them again. Guests
         run on. The members' old data is kept beside the new.

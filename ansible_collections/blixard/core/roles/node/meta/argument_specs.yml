@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: Install blixardd on a host, with what it needs
     version_added: 0.4.0
-    author: Blixard contributors (@blixard)
+    author: Blixard contributors (!UNKNOWN)
     description:
       - Installs libvirt and QEMU from the distribution, and the daemon from a wheel into a virtual
         environment of its own, C(/opt/blixard/VERSION). C(/opt/blixard/current) is the one in use.

@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: Empty, upgrade and reboot hosts in turn, while their VMs run on
     version_added: 0.8.0
-    author: Blixard contributors (@blixard)
+    author: Blixard contributors (!UNKNOWN)
     description:
       - Takes the hosts of the play one after another. Packages are upgraded. A host that needs a reboot
         is emptied, rebooted, waited for, and gets its VMs back. One that needs none keeps them.
