@@ -187,6 +187,15 @@ def _entry(name: str, value: Any) -> str:
     return dump({name: value})
 
 
+def _image_users(record: ImageRecord, state: ClusterState) -> int:
+    """The VMs that prevent the image's deletion. Other names for its content have their own."""
+    users = state.users_of(record.sha256)
+    if users and sum(other.sha256 == record.sha256 for other in state.images.values()) > 1:
+        named = (f"{record.name}:{record.version}", record.sha256)
+        return sum(named in user.images for user in users)
+    return len(users)
+
+
 def image(record: ImageRecord, state: ClusterState) -> Image:
     """An image with the number of VMs built on it."""
     holders = holders_of(state, record.sha256)
@@ -201,7 +210,7 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
         metadata=record.metadata,
         holders=tuple(sorted({*record.holders, *holders})),
         created_at_ms=record.created_at_ms,
-        used_by=len(state.users_of(record.sha256)),
+        used_by=_image_users(record, state),
         damaged_on=tuple(sorted({*record.damaged_on, *damaged_on})),
         tenant=record.owner,
         placing=record.placed,

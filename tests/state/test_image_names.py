@@ -9,6 +9,7 @@ from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.record import NodeRecord, Outcome
 from blixard.model.vm import VmState
+from blixard.services import views
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
@@ -58,6 +59,11 @@ def named(base: ClusterState) -> ClusterState:
     discs = [replace(image(version, DISC, holders=("n1",)), name="disc") for version in "12"]
     images = (image("2", holders=("n1",)), *discs)
     return tell(base, *(c.PutImage(image=one) for one in images), c.CreateVm(vm=vm()))
+
+
+def test_a_vm_counts_only_for_the_image_name_that_it_uses(named: ClusterState) -> None:
+    counts = {key: views.image(record, named).used_by for key, record in named.images.items()}
+    assert counts == {"tiny:1": 1, "tiny:2": 0, "disc:1": 0, "disc:2": 0}
 
 
 def test_a_name_stays_that_a_vm_shows_though_its_content_has_another(named: ClusterState) -> None:
