@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import os
 import resource
+import shlex
 import socket
 import subprocess
 import time
@@ -67,20 +68,39 @@ def rsync(home: Path) -> Iterator[Copy]:
 @contextmanager
 def scp(home: Path) -> Iterator[Copy]:
     """`scp` from sshd."""
+    with _ssh(home) as (options, login):
+
+        def copy(source: Path, target: Path) -> None:
+            subprocess.run(["scp", *options, f"{login}:{source}", target], check=True)
+
+        yield copy
+
+
+@contextmanager
+def rsync_over_ssh(home: Path) -> Iterator[Copy]:
+    """`rsync -W` through sshd."""
+    with _ssh(home) as (options, login):
+
+        def copy(source: Path, target: Path) -> None:
+            shell = f"--rsh={shlex.join(['ssh', *options])}"
+            subprocess.run(
+                ["rsync", "--whole-file", shell, f"{login}:{source}", target], check=True
+            )
+
+        yield copy
+
+
+@contextmanager
+def _ssh(home: Path) -> Iterator[tuple[list[str], str]]:
+    """Runs an sshd; the options that ssh and scp need for it, and ``USER@HOST``."""
     keys = home / f"ssh-{time.monotonic_ns()}"
     keys.mkdir()
     with sshd(keys) as server:
         known = keys / "known"
         known.write_text(server.known())
-
-        def copy(source: Path, target: Path) -> None:
-            options = ["-q", "-P", str(server.port), "-i", str(server.key_file)]
-            options += ["-o", f"UserKnownHostsFile={known}", "-o", "BatchMode=yes", "-F", "none"]
-            subprocess.run(
-                ["scp", *options, f"{server.user}@127.0.0.1:{source}", target], check=True
-            )
-
-        yield copy
+        options = ["-q", "-o", f"Port={server.port}", "-i", str(server.key_file)]
+        options += ["-o", f"UserKnownHostsFile={known}", "-o", "BatchMode=yes", "-F", "none"]
+        yield options, f"{server.user}@127.0.0.1"
 
 
 def versions() -> dict[str, str]:

@@ -3,7 +3,8 @@
 - ours: two daemons with their movers, mutual TLS, every chunk and the whole file checked, synced;
 - later: the same for each node after that one, which has confirmed the manifest: chunks are
   checked, and the whole is not hashed again;
-- theirs: ``rsync --whole-file`` from a daemon without encryption, and ``scp``, each with ``sync``.
+- theirs: ``rsync --whole-file`` from a daemon without encryption, the same over ssh, and ``scp``,
+  each with ``sync``.
 
 All take turns on the same file of random bytes, at the priority that movers have: else other work
 on the machine would slow ours alone. Processor time is that of both sides together.
@@ -23,7 +24,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from bench.copies import Copied, copied, rsync, scp, versions
+from bench.copies import Copied, copied, rsync, rsync_over_ssh, scp, versions
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
@@ -38,7 +39,7 @@ from tests.support.cluster import Cluster
 from tests.support.daemon import DaemonFailed, scratch_directory
 
 MIB, GB = 2**20, 10**9
-OURS, LATER, RSYNC, SCP = "ours", "later", "rsync", "scp"
+OURS, LATER, RSYNC, RSYNC_SSH, SCP = "ours", "later", "rsync", "rsync_ssh", "scp"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -62,6 +63,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
             f"{way}_mb_per_second": gigabytes * 1000 / seconds[way],
             f"{way}_cpu_seconds_per_gb": _median(copies, "cpu_seconds") / gigabytes,
         }
+    faster = min((SCP, RSYNC_SSH), key=seconds.__getitem__)
     return Report(
         name="lane",
         runs=runs,
@@ -76,8 +78,8 @@ def run(*, quick: bool, progress: Progress) -> Report:
             )
             for ours, whom in ((OURS, "one node"), (LATER, "a later node"))
             for way, what, target in (
-                (RSYNC, "rsync -W without encryption", 1.0),
-                (SCP, "scp", 3.0),
+                (RSYNC, "rsync -W without encryption", 0.75),
+                (faster, "the faster of scp and rsync -W over ssh", 1.5),
             )
         ),
     )
@@ -91,7 +93,7 @@ async def _measure(
     root: Path, mebibytes: int, runs: int, progress: Progress
 ) -> dict[str, list[Copied]]:
     source, target = root / "source.raw", root / "copy.raw"
-    measured: dict[str, list[Copied]] = {OURS: [], LATER: [], RSYNC: [], SCP: []}
+    measured: dict[str, list[Copied]] = {OURS: [], LATER: [], RSYNC: [], RSYNC_SSH: [], SCP: []}
     async with two_nodes(root, source, mebibytes) as (cluster, order):
         loop = asyncio.get_running_loop()
         # Programs that a thread starts have its priority.
@@ -99,7 +101,7 @@ async def _measure(
         for number in range(runs):
             measured[OURS].append(await fetched(cluster, order))
             measured[LATER].append(await fetched(cluster, replace(order, is_confirmed=True)))
-            for way, server in ((RSYNC, rsync), (SCP, scp)):
+            for way, server in ((RSYNC, rsync), (RSYNC_SSH, rsync_over_ssh), (SCP, scp)):
                 copy = loop.run_in_executor(politely, copied, server(root), source, target)
                 measured[way].append(await copy)
                 target.unlink()

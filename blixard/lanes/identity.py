@@ -15,9 +15,8 @@ from blixard.security.tls import load_pems
 
 IMAGES = "blixard/image-lane/1"
 TUNNELS = "blixard/tunnel/1"
-"""What lanes are for, as ALPN has it."""
-SEALED_IMAGES = "blixard/image-lane/2"
-"""Goes before IMAGES where both sides know it: see `lanes.sealed`."""
+"""What lanes are for, as ALPN has it. Version 0.10.0 offers ``blixard/image-lane/2`` before
+IMAGES and leaves TLS if that is chosen, so that name must never be used again."""
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,7 +69,7 @@ def uri_of(connection: ssl.SSLSocket) -> str:
 def _context(protocol: int, credentials: Credentials, purpose: str) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.set_alpn_protocols([SEALED_IMAGES, IMAGES] if purpose == IMAGES else [purpose])
+    context.set_alpn_protocols([purpose])
     context.load_verify_locations(cadata=credentials.ca.decode())
     load_pems(context, credentials.chain, credentials.key)
     return context

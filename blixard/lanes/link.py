@@ -14,13 +14,13 @@ import struct
 import threading
 import time
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 
 from blixard.lanes.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, LinkBroken, Taken
 from blixard.model.transfer import Carrier
 
-LENGTHS = struct.Struct(">II")
-END = LENGTHS.pack(2**32 - 1, 0)
+_LENGTHS = struct.Struct(">II")
+_END = _LENGTHS.pack(2**32 - 1, 0)
 _GOODBYE_SECONDS = 5
 """What a peer that reads nothing may delay `close`."""
 _LEAST_BYTES = 256 * 1024
@@ -47,13 +47,12 @@ class SocketLink:
         self._is_tcp = connected.family != socket.AF_UNIX
         self._expected = 1
         self._sent = Taken(0, 0.0)
-        # OpenSSL lets no two threads into one connection.
-        self._using = threading.Lock() if isinstance(connected, ssl.SSLSocket) else nullcontext()
+        self._using = threading.Lock()  # OpenSSL lets no two threads into one connection
         self._sending = threading.Lock()
         self._receiving = threading.Lock()
         self._ending = threading.Lock()
         self._ended = False
-        self._lengths = memoryview(bytearray(LENGTHS.size))
+        self._lengths = memoryview(bytearray(_LENGTHS.size))
         self._header = memoryview(bytearray(1024))
         self._body = memoryview(bytearray())
 
@@ -67,7 +66,14 @@ class SocketLink:
         with self._sending:
             self._check_open()
             begun = time.monotonic()
-            self._send_frame(header, body)
+            corked = self._is_tcp and len(body) > _RECORD_BYTES
+            if corked:
+                self._cork(True)
+            self._send_all(_LENGTHS.pack(len(header), len(body)) + header)
+            if body:
+                self._send_all(body)
+            if corked:
+                self._cork(False)
             sent = self._sent
             self._sent = Taken(sent.bytes + len(body), sent.seconds + time.monotonic() - begun)
 
@@ -75,10 +81,10 @@ class SocketLink:
         """The next frame; see `Link`."""
         with self._receiving:
             self._check_open()
-            self._receive_parts(self._lengths)
-            if self._lengths == END:
+            self._receive_all(self._lengths)
+            if self._lengths == _END:
                 return None
-            header_bytes, body_bytes = LENGTHS.unpack(self._lengths)
+            header_bytes, body_bytes = _LENGTHS.unpack(self._lengths)
             if header_bytes > MAX_HEADER_BYTES or body_bytes > MAX_BODY_BYTES:
                 raise LinkBroken(f"{self.peer} sent what is no frame")
             # Most frames are small: room for larger ones is made when the first comes.
@@ -86,7 +92,8 @@ class SocketLink:
                 self._header = memoryview(bytearray(header_bytes))
             if body_bytes > len(self._body):
                 self._body = memoryview(bytearray(body_bytes))
-            self._receive_parts(self._header[:header_bytes], self._body[:body_bytes])
+            self._receive_all(self._header[:header_bytes])
+            self._receive_all(self._body[:body_bytes])
             return bytes(self._header[:header_bytes]), self._body[:body_bytes]
 
     def taken(self) -> Taken:
@@ -107,7 +114,7 @@ class SocketLink:
         # Within a frame that another thread is sending there is no place for an end.
         if self._sending.acquire(blocking=False):
             with suppress(LinkBroken):
-                self._send_end(_GOODBYE_SECONDS)
+                self._send_all(_END, wait_seconds=_GOODBYE_SECONDS)
             self._sending.release()
         with suppress(OSError):  # the peer may have ended it
             # Not SSLSocket.shutdown: after that, a thread that receives would get ciphertext.
@@ -122,24 +129,6 @@ class SocketLink:
         """
         if self._is_tcp:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
-
-    def _send_frame(self, header: bytes, body: bytes | bytearray | memoryview) -> None:
-        corked = self._is_tcp and len(body) > _RECORD_BYTES
-        if corked:
-            self._cork(True)
-        self._send_all(LENGTHS.pack(len(header), len(body)) + header)
-        if body:
-            self._send_all(body)
-        if corked:
-            self._cork(False)
-
-    def _send_end(self, wait_seconds: float) -> None:
-        self._send_all(END, wait_seconds)
-
-    def _receive_parts(self, *parts: memoryview) -> None:
-        """Fill these with the next parts of a frame: its lengths, or its header and its body."""
-        for part in parts:
-            self._receive_all(part)
 
     def _cork(self, on: bool) -> None:
         """Have TLS records leave together, and not each in a packet of its own (tcp(7))."""

@@ -11,6 +11,7 @@ from blixard.lanes import opening
 from blixard.lanes.identity import Contexts, uri_of
 from blixard.lanes.link import SocketLink
 from blixard.lanes.tickets import TicketRefused, Tickets
+from blixard.model.transfer import Carrier
 
 UNPROVED = "unproved"
 CROWDED = "crowded"
@@ -89,7 +90,6 @@ class Listener:
         try:
             name = self._tickets.redeem(ticket, uri_of(connection), about)
             opening.answer(connection, "")
-            return opening.link_over(connection, name), about
         except TicketRefused as error:
             with suppress(OSError):
                 opening.answer(connection, error.why.value)
@@ -99,3 +99,4 @@ class Listener:
         except OSError:
             connection.close()
             return None
+        return SocketLink(connection, name, Carrier.LANE), about

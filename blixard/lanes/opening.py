@@ -2,20 +2,17 @@
 
 The one who dials sends the ticket, and what the lane is about, 32 bytes each: the SHA-256 of an
 image, or of words. The answer is a byte and as many characters: why it is refused, or nothing.
-Where frames are to be sealed, both then send their part of the secret, the one who dials first.
 """
 
 from __future__ import annotations
 
-import secrets
 import socket
 import ssl
 from contextlib import suppress
 
-from blixard.lanes.identity import SEALED_IMAGES, Peer, uri_of
+from blixard.lanes.identity import Peer, uri_of
 from blixard.lanes.link import SocketLink
 from blixard.lanes.ports import LinkBroken
-from blixard.lanes.sealed import SECRET_BYTES, SealedLink
 from blixard.lanes.tickets import TICKET_BYTES
 from blixard.model.transfer import Carrier
 
@@ -56,7 +53,7 @@ def dial(
         connection.sendall(ticket + bytes.fromhex(about))
         if refusal := receive_exactly(connection, receive_exactly(connection, 1)[0]):
             raise LinkBroken(f"{peer.name} refuses the lane: {refusal.decode('ascii', 'replace')}")
-        return link_over(connection, peer.name)
+        return SocketLink(connection, peer.name, Carrier.LANE)
     except OSError as error:
         connection.close()
         raise NoWay(f"the lane to {peer.name} did not open: {error}") from error
@@ -84,21 +81,6 @@ def accept(plain: socket.socket, context: ssl.SSLContext) -> tuple[ssl.SSLSocket
 def answer(connection: ssl.SSLSocket, refusal: str) -> None:
     """Let the peer in, or say why not. :raises OSError: when it is gone."""
     connection.sendall(bytes([len(refusal)]) + refusal.encode("ascii"))
-
-
-def link_over(connection: ssl.SSLSocket, peer: str) -> SocketLink:
-    """The link on a connection whose ticket was good. :raises OSError: when the peer is gone."""
-    if connection.selected_alpn_protocol() != SEALED_IMAGES:
-        return SocketLink(connection, peer, Carrier.LANE)
-    own, dialled = secrets.token_bytes(SECRET_BYTES), not connection.server_side
-    # In turn, so that nothing sealed is on its way while TLS still reads.
-    if dialled:
-        connection.sendall(own)
-        secret = own + receive_exactly(connection, SECRET_BYTES)
-    else:
-        secret = receive_exactly(connection, SECRET_BYTES) + own
-        connection.sendall(own)
-    return SealedLink(socket.socket(fileno=connection.detach()), peer, secret, dialled=dialled)
 
 
 def receive_exactly(connection: socket.socket, count: int) -> bytes:

@@ -16,7 +16,6 @@ import pytest
 from blixard.lanes.link import SocketLink
 from blixard.lanes.opening import prepare
 from blixard.lanes.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, Link, LinkBroken
-from blixard.lanes.sealed import SealedLink
 from blixard.model.transfer import Carrier
 from tests.support.certificates import certificates
 
@@ -51,15 +50,9 @@ def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
         end.close()
 
 
-@pytest.fixture(params=[*PAIRS, "sealed"])
-def links(request: pytest.FixtureRequest) -> Iterator[tuple[SocketLink, SocketLink]]:
-    a, b = PAIRS.get(request.param, tcp_pair)()
-    links: tuple[SocketLink, SocketLink]
-    if request.param == "sealed":
-        secret = os.urandom(64)
-        links = SealedLink(a, "b", secret, dialled=True), SealedLink(b, "a", secret, dialled=False)
-    else:
-        links = SocketLink(a, "b", Carrier.LANE), SocketLink(b, "a", Carrier.LANE)
+@pytest.fixture
+def links(pair: Pair) -> Iterator[tuple[SocketLink, SocketLink]]:
+    links = SocketLink(pair[0], "b", Carrier.LANE), SocketLink(pair[1], "a", Carrier.LANE)
     yield links
     for link in links:
         link.close()

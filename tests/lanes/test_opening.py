@@ -15,7 +15,6 @@ from blixard.lanes.link import SocketLink
 from blixard.lanes.listener import UNPROVED, Listener
 from blixard.lanes.opening import NoWay, dial
 from blixard.lanes.ports import LinkBroken
-from blixard.lanes.sealed import SealedLink
 from blixard.lanes.tickets import TICKET_SECONDS, Refusal, Tickets
 from blixard.model.transfer import Carrier
 from blixard.security.pki import NodeCredentials
@@ -75,20 +74,28 @@ def n1() -> Iterator[Serving]:
     serving.listener.close()
 
 
-@pytest.mark.parametrize("older", ["nobody", "who dials", "who accepts"])
-def test_a_ticket_opens_a_lane(n1: Serving, older: str) -> None:
-    ticket, context = n1.tickets.issue(peer(2), IMAGE), contexts(2).client
-    if older != "nobody":
-        its = context if older == "who dials" else n1.listener.contexts.server
-        its.set_alpn_protocols([IMAGES])
-    link = dial(*n1.address, peer(1), about=IMAGE, ticket=ticket, context=context)
-    assert isinstance(link, SealedLink) == (older == "nobody")
+def test_a_ticket_opens_a_lane(n1: Serving) -> None:
+    ticket = n1.tickets.issue(peer(2), IMAGE)
+    link = dial(*n1.address, peer(1), about=IMAGE, ticket=ticket, context=contexts(2).client)
     link.send(b"", b"bytes" * 100_000)
     frame = link.receive()
     assert frame is not None
     assert (frame[0].decode(), bytes(frame[1])) == (f"n2 {IMAGE}", b"bytes" * 100_000)
     assert (link.peer, link.carrier) == ("n1", Carrier.LANE)
     link.close()
+
+
+@pytest.mark.parametrize("older", ["client", "server"])
+def test_a_peer_that_offers_to_leave_tls_stays_in_it(n1: Serving, older: str) -> None:
+    """Version 0.10.0 switches to its own encryption if ALPN chooses its first protocol."""
+    client = contexts(2).client
+    context = client if older == "client" else n1.listener.contexts.server
+    context.set_alpn_protocols(["blixard/image-lane/2", IMAGES])
+    with (
+        socket.create_connection(n1.address) as plain,
+        client.wrap_socket(plain, server_hostname=peer(1).host) as connection,
+    ):
+        assert connection.selected_alpn_protocol() == IMAGES
 
 
 def test_stolen_replayed_and_expired_tickets_open_nothing(n1: Serving) -> None:
