@@ -47,8 +47,10 @@ def open_log(data: Path) -> RaftStore:
             if (data / "pki").exists():
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{data} has a cluster's certificates but its state is empty: restore "
-                    f"{directory} from a backup, or move {data} away to begin anew",
+                    f"{data} has a cluster's certificates but its state is empty: mount the disk "
+                    f"that holds {directory}. If the log is lost, do not put an older copy in its "
+                    "place, because a voter that forgets what it acknowledged can lose committed "
+                    'changes. See "A node has lost its Raft log" in docs/recovery.md',
                 )
             identity = new_identity()
             create_founder(directory, identity, ConfState(voters=(identity.node_id,)), ())

@@ -70,4 +70,5 @@ async def test_a_node_with_certificates_and_no_log_does_not_start(tmp_path: Path
     with pytest.raises(BlixardError, match="its state is empty") as refused:
         await node(tmp_path).recover()
     assert refused.value.code is Code.FAILED_PRECONDITION
+    assert "do not put an older copy in its place" in refused.value.message
     assert not (tmp_path / "raft").exists()

@@ -29,8 +29,9 @@ from blixard.model.errors import BlixardError, Code
 REMEDY = (
     "In a cluster whose other members are a majority: remove this node from it, move the directory "
     "away and join anew; the node gets a new id and the state from the others. Never start it "
-    "with an empty directory under its old id. Otherwise restore the directory from a backup, or "
-    "recover the cluster from a member whose log is whole"
+    "with an empty directory under its old id, or with an older copy of the directory. Otherwise "
+    "recover the cluster from a member whose log is whole, or from a file of blixard cluster "
+    "backup: see docs/recovery.md"
 )
 """What to do about a directory that is damaged, as a part of an error's text."""
 
