@@ -38,6 +38,9 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 # memory in use: qemu-img, whose threads are as many as its requests, could not start the next one.
 _ENVIRONMENT = {"MALLOC_ARENA_MAX": "1"}
 
+# Not the `umask` argument of subprocess, which uvloop refuses. The shell exports PWD of its own.
+_PRIVATE_FILES = 'umask 077 && unset PWD && exec "$@"'
+
 
 @dataclass(frozen=True)
 class Identity:
@@ -124,7 +127,6 @@ class Sandbox:
             stderr=asyncio.subprocess.PIPE,
             env={**_ENVIRONMENT, **(environment or {})},
             cwd="/",
-            umask=0o077,
             pass_fds=tuple(fds),
         )
         assert process.stdout is not None and process.stderr is not None
@@ -141,6 +143,7 @@ class Sandbox:
 
     def _confinement(self, limits: Limits) -> tuple[str, ...]:
         confined: tuple[str, ...] = (
+            *(_found("sh"), "-c", _PRIVATE_FILES, "sh"),
             _found("prlimit"),
             f"--cpu={limits.cpu_seconds}",
             f"--as={limits.memory_bytes}",

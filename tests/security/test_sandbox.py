@@ -11,8 +11,10 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
+import uvloop
 
 from blixard.security import sandbox as module
 from blixard.security.sandbox import Identity, Limits, Sandbox, fd_path, image_sandbox
@@ -268,3 +270,16 @@ def log_output():
 
     with capture_logs() as entries:
         yield entries
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_it_works_on_each_event_loop(run: Any) -> None:
+    """uvloop starts programs by its own code, and takes fewer arguments than asyncio."""
+    assert run(said(of_root(), "umask")) == "0077\n"
+    with tempfile.TemporaryFile() as file:
+        os.fchmod(file.fileno(), 0o644)
+        os.write(file.fileno(), b"passed")
+        script = f"cat {fd_path(file.fileno())}"
+        assert run(said(of_root(), script, fds=(file.fileno(),))) == "passed"
+    with pytest.raises(TimeoutError):
+        run(of_root().run("sleep", ("600",), limits=Limits(wall_seconds=0.1)))
