@@ -6,6 +6,7 @@ Everything, a library's message and a traceback included, passes the same redact
 from __future__ import annotations
 
 import logging
+import os
 import re
 import sys
 from typing import Literal, TextIO
@@ -28,6 +29,27 @@ Level = Literal["debug", "info", "warning", "error"]
 _CHATTY = ("aiohttp.access", "asyncio", "grpc")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _RESERVED = ("_record", "_from_structlog")
+# The lowest level of each syslog priority, highest first: sd-daemon(3).
+_PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
+_DEBUG_PRIORITY = 7
+
+
+class _JournalHandler(logging.StreamHandler[TextIO]):
+    """Begins each line with its syslog priority, which journald takes off and stores."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        reached = (priority for level, priority in _PRIORITIES if record.levelno >= level)
+        prefix = f"<{next(reached, _DEBUG_PRIORITY)}>"
+        return prefix + super().format(record).replace("\n", f"\n{prefix}")
+
+
+def _is_journal(stream: TextIO) -> bool:
+    """JOURNAL_STREAM is inherited by processes whose output goes elsewhere: systemd.exec(5)."""
+    try:
+        status = os.fstat(stream.fileno())
+    except OSError:
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
 def configure(level: Level, form: Literal["text", "json"], stream: TextIO | None = None) -> None:
@@ -55,7 +77,7 @@ def configure(level: Level, form: Literal["text", "json"], stream: TextIO | None
         wrapper_class=structlog.stdlib.BoundLogger,
         cache_logger_on_first_use=False,
     )
-    handler = logging.StreamHandler(stream)
+    handler = _JournalHandler(stream) if _is_journal(stream) else logging.StreamHandler(stream)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=[*shared, structlog.stdlib.ExtraAdder()],

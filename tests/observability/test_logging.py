@@ -8,6 +8,7 @@ import json
 import logging
 import warnings
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Literal
 
 import pytest
@@ -123,3 +124,21 @@ def test_debugging_does_not_wake_the_logger_that_tells_tokens(stream: io.StringI
     importlib.import_module("blixard.transport.grpc.http2.session")
     configure("debug", "json", stream=stream)
     assert not logging.getLogger("hpack.hpack").isEnabledFor(logging.DEBUG)
+
+
+@pytest.mark.usefixtures("stream")
+@pytest.mark.parametrize("is_journal", [True, False])
+def test_each_line_for_the_journal_begins_with_its_priority(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_journal: bool
+) -> None:
+    file = tmp_path / "log"
+    with file.open("w") as output:
+        named = (file if is_journal else tmp_path).stat()
+        monkeypatch.setenv("JOURNAL_STREAM", f"{named.st_dev}:{named.st_ino}")
+        configure("debug", "text", output)
+        log = structlog.get_logger("blixard.vm")
+        for method in (log.debug, log.info, log.warning):
+            method("an event")
+        log.error("with a traceback", exc_info=ValueError("its own line"))
+    prefixes = [line[:3] for line in file.read_text().splitlines() if line.startswith("<")]
+    assert prefixes == (["<7>", "<6>", "<4>", "<3>", "<3>"] if is_journal else [])
