@@ -9,7 +9,7 @@ import typer
 from blixard.cli.options import command
 from blixard.cli.session import Session
 from blixard.cli.tables import pairs, table
-from blixard.model.platform import GuestCpu, Platform
+from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform
 from blixard.model.requests import PlatformReply
 
 
@@ -69,7 +69,8 @@ def _details(reply: PlatformReply) -> str:
 
 
 def _platform(shown: Platform) -> str:
-    return f"platform {shown.number}: {shown.machine}, {'; '.join(map(_cpu, shown.cpus))}"
+    roms = " without boot ROMs" if shown.nic_boot_rom == NO_BOOT_ROM else ""
+    return f"platform {shown.number}: {shown.machine}{roms}, {'; '.join(map(_cpu, shown.cpus))}"
 
 
 def _cpu(cpu: GuestCpu) -> str:

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
+
+NO_BOOT_ROM = "none"
 
 
 class PlatformWish(StrEnum):
@@ -40,9 +44,13 @@ class Platform(Value, frozen=True):
 
     The newest one has the greatest `number`, and new VMs get it. `machine` is QEMU's, with its
     version. There is a CPU for each kind of node that the cluster had when the platform was made.
+
+    `nic_boot_rom` is NO_BOOT_ROM where network cards have none. It is UNSET in platforms made
+    before INTEGRITY_LEVEL, whose cards have the ROM of the host's distribution.
     """
 
     number: int = 0
     machine: str = ""
     cpus: tuple[GuestCpu, ...] = ()
     created_at_ms: int = 0
+    nic_boot_rom: str | UnsetType = UNSET

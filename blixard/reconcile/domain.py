@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from blixard.cloud_init.network import by_dhcp
+from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.scheduler.platform import cpu_at
@@ -75,7 +76,12 @@ def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPla
     if not record.platform or (platform := state.platforms.get(record.platform)) is None:
         return None
     cpu = cpu_at(platform, state.nodes.get(node))
-    return GuestPlatform(number=platform.number, machine=platform.machine, cpu=cpu)
+    return GuestPlatform(
+        number=platform.number,
+        machine=platform.machine,
+        cpu=cpu,
+        nic_boot_roms=platform.nic_boot_rom != NO_BOOT_ROM,
+    )
 
 
 def _every_card(spec: VmSpec) -> str:

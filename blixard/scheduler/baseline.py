@@ -10,9 +10,24 @@ from msgspec.structs import replace
 from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import GuestCpu
 
-TAKEN_AWAY = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
+_LOST_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
 """Features that hosts have lost by updates: TSX by microcode, MPX by Linux 5.6. A guest that was
 started with one could not go to a host that was updated earlier."""
+
+_NESTED_VIRTUALIZATION = frozenset(
+    {
+        *("vmx", "svm"),
+        # What AMD's SVM can do (CPUID 0x8000000A); Intel's `vmx-*` are never listed for a host.
+        *("npt", "lbrv", "svm-lock", "nrip-save", "tsc-scale", "vmcb-clean", "flushbyasid"),
+        *("decodeassists", "pause-filter", "pfthreshold", "avic", "v-vmsave-vmload", "vgif"),
+        *("x2avic", "vnmi", "svme-addr-chk"),
+    }
+)
+"""Live migration can crash a guest that runs a hypervisor of its own, and libvirt does not check
+that the target has the same virtualization features."""
+
+TAKEN_AWAY = _LOST_BY_UPDATES | _NESTED_VIRTUALIZATION
+"""Features that a new platform does not have, even if all hosts do."""
 
 _MACHINE = re.compile(r"pc-q35-([0-9]+)\.([0-9]+)")
 

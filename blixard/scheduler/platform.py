@@ -7,10 +7,10 @@ from collections.abc import Iterable, Mapping
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model.command import PLATFORM_LEVEL
+from blixard.model.command import INTEGRITY_LEVEL, PLATFORM_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.host_cpu import HostCpu
-from blixard.model.platform import GuestCpu, Platform, PlatformWish
+from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform, PlatformWish
 from blixard.model.record import NodeRecord, VmRecord
 from blixard.scheduler import baseline
 from blixard.scheduler.baseline import machine_version
@@ -40,6 +40,8 @@ def newest(state: ClusterState) -> Platform | None:
         number=1 if current is None else current.number + 1,
         machine=machine,
         cpus=tuple(cpu for cpu in cpus if cpu is not None),
+        # A ROM's size differs between distributions, and live migration needs the same size.
+        nic_boot_rom=NO_BOOT_ROM if state.level >= INTEGRITY_LEVEL else UNSET,
     )
 
 
@@ -61,7 +63,7 @@ def unheard(nodes: Iterable[NodeRecord]) -> list[str]:
 
 def same(one: Platform, other: Platform) -> bool:
     """Whether two platforms give guests the same."""
-    return (one.machine, one.cpus) == (other.machine, other.cpus)
+    return replace(one, number=other.number, created_at_ms=other.created_at_ms) == other
 
 
 def kind_of(node: NodeRecord) -> tuple[str, str]:

@@ -19,7 +19,7 @@ OLD = Platform(
         GuestCpu(accelerator="kvm", vendor="Intel", model="Haswell"),
     ),
 )
-NEW = Platform(number=2, machine="pc-q35-10.0", cpus=OLD.cpus[1:])
+NEW = Platform(number=2, machine="pc-q35-10.0", cpus=OLD.cpus[1:], nic_boot_rom="none")
 REPLY = r.PlatformReply(
     current=OLD,
     newest=NEW,
@@ -33,7 +33,7 @@ REPLY = r.PlatformReply(
 )
 SHOWN = """\
  new VMs   platform 1: pc-q35-7.2, kvm AMD EPYC +2 -1; kvm Intel Haswell
- possible  platform 2: pc-q35-10.0, kvm Intel Haswell
+ possible  platform 2: pc-q35-10.0 without boot ROMs, kvm Intel Haswell
 
  NODE  RUNS ON  CPU            MACHINE      LACKS
  n1    kvm      Intel Haswell  pc-q35-10.0  -

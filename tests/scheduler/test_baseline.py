@@ -100,3 +100,12 @@ def test_the_newest_machine_type_that_all_have() -> None:
     assert common_machine([("pc-q35-jammy", "pc-q35-6.2"), machines("debian12")]) == "pc-q35-6.2"
     assert common_machine([("pc-q35-jammy",), ("pc-q35-jammy",)]) == ""
     assert common_machine([("pc-q35-6.2",), ("pc-q35-7.2",)]) == ""
+
+
+@pytest.mark.parametrize(("name", "feature"), [("cascade_lake", "vmx"), ("zen2", "svm")])
+def test_a_platform_has_no_nested_virtualization(name: str, feature: str) -> None:
+    host = cpu(name)
+    nested = replace(host, features=(*host.features, feature), added=(*host.added, feature))
+    found = common_cpu("kvm", [nested])
+    assert found is not None
+    assert {feature, "npt", "nrip-save"}.isdisjoint({*found.features, *found.added})

@@ -9,13 +9,14 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.command import FEATURE_LEVEL, PLATFORM_LEVEL
+from blixard.model.command import FEATURE_LEVEL, INTEGRITY_LEVEL, PLATFORM_LEVEL
 from blixard.model.errors import BlixardError
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
-from blixard.model.platform import Platform, PlatformWish
+from blixard.model.platform import NO_BOOT_ROM, Platform, PlatformWish
 from blixard.model.record import NodeRecord, VmRecord, VmReport
 from blixard.model.vm import VmSpec
+from blixard.reconcile.domain import guest_platform
 from blixard.scheduler import platform as platforms
 from blixard.state.cluster import ClusterState
 from tests.support.cpus import cpu, machines
@@ -182,3 +183,17 @@ def test_guests_stay_among_nodes_of_one_kind(target: NodeRecord, field: str) -> 
     assert isinstance(found, Platform)
     why = platforms.why_not_between(vm(1), OLD, target, {1: found})
     assert why.startswith(f"{field}: ")
+
+
+def test_only_new_platforms_drop_the_boot_rom_and_only_once_all_nodes_can() -> None:
+    before = platforms.newest(cluster(OLD, level=INTEGRITY_LEVEL - 1))
+    assert before is not None
+    assert before.nic_boot_rom is UNSET  # a node of version 0.10.0 could not read the field
+    after = platforms.newest(cluster(OLD, platforms=HashTrieMap({1: before})))
+    assert after is not None
+    assert after.nic_boot_rom == NO_BOOT_ROM
+    assert not platforms.same(before, after)
+    assert platforms.same(after, replace(after, number=3, created_at_ms=5))
+    state = cluster(OLD, platforms=HashTrieMap({1: before, 2: after}))
+    guests = [guest_platform(vm(number), state, "a") for number in (1, 2)]
+    assert [guest and guest.nic_boot_roms for guest in guests] == [True, False]

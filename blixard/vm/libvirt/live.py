@@ -15,7 +15,7 @@ from blixard.vm.libvirt.errors import is_wrong_state
 from blixard.vm.libvirt.lookup import our_domain
 from blixard.vm.libvirt.mark import NAMESPACE
 from blixard.vm.libvirt.nics import bring, renew
-from blixard.vm.libvirt.nics_xml import kept_addresses
+from blixard.vm.libvirt.nics_xml import has_boot_roms, kept_addresses
 from blixard.vm.libvirt.places import settle
 from blixard.vm.libvirt.resize import resize
 from blixard.vm.network_table import NetworkTable
@@ -37,7 +37,9 @@ def update(
         boot_revision, platform = (0, 0) if live is None else (live.boot_revision, live.platform)
         addresses = kept_addresses(domain.nics)
         each(
-            lambda: bring(connect, running, domain.nics, networks, owner),
+            lambda: bring(
+                connect, running, domain.nics, networks, owner, boot_roms=has_boot_roms(domain)
+            ),
             lambda: _resize(running, domain),
             lambda: update_disks(running, domain, cache),
             lambda: settle(connect, running),

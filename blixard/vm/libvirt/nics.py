@@ -50,7 +50,15 @@ class Addresses(NamedTuple):
     leased: Mapping[str, str] = {}
 
 
-def bring(connect: Any, running: Any, nics: Sequence[Nic], table: NetworkTable, owner: str) -> None:
+def bring(
+    connect: Any,
+    running: Any,
+    nics: Sequence[Nic],
+    table: NetworkTable,
+    owner: str,
+    *,
+    boot_roms: bool,
+) -> None:
     """Plug in, take out and connect the cards of a running guest until it has `nics`.
 
     Cards are told apart by their MAC. What goes loses its link first, since a guest may keep a
@@ -73,7 +81,12 @@ def bring(connect: Any, running: Any, nics: Sequence[Nic], table: NetworkTable, 
         if new.mac in left:
             _connect(running, left[new.mac], new)
         else:
-            _plug_in(running, new, next(nic.model for nic in nics if nic.mac == new.mac))
+            _plug_in(
+                running,
+                new,
+                next(nic.model for nic in nics if nic.mac == new.mac),
+                boot_rom=boot_roms,
+            )
     if stuck:
         raise BlixardError(
             Code.UNAVAILABLE,
@@ -157,8 +170,8 @@ def _is_other_device(element: Element, new: Card) -> bool:
     return (read_card(element).kind == USER) != (new.kind == USER)
 
 
-def _plug_in(running: Any, new: Card, model: NicModel) -> None:
-    element = interface(new, model)
+def _plug_in(running: Any, new: Card, model: NicModel, *, boot_rom: bool) -> None:
+    element = interface(new, model, boot_rom=boot_rom)
     seat(element, fromstring(running.XMLDesc()))  # noqa: S314 - libvirtd's own answer
     try:
         running.attachDeviceFlags(_text(element), _LIVE)

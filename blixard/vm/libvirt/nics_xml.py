@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element, SubElement
 import msgspec
 
 from blixard.model.hardware import NicModel
-from blixard.vm.backend import Nic
+from blixard.vm.backend import Domain, Nic
 from blixard.vm.network_table import NAT_NETWORK, USER_NETWORK, NetworkTable
 
 USER, NETWORK, BRIDGE = "user", "network", "bridge"
@@ -43,13 +43,22 @@ def kept_addresses(nics: Iterable[Nic]) -> dict[str, str]:
     return {nic.mac: nic.address for nic in nics if nic.network == NAT_NETWORK and nic.address}
 
 
-def interface(wanted: Card, model: NicModel = NicModel.VIRTIO) -> Element:
+def has_boot_roms(domain: Domain) -> bool:
+    """Whether the domain's cards have a boot ROM. No guest boots from the network, but a running
+    one can migrate only with the ROMs that it was started with.
+    """
+    return domain.platform is None or domain.platform.nic_boot_roms
+
+
+def interface(wanted: Card, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True) -> Element:
     """The element of a card."""
     element = Element("interface", type=wanted.kind)
     SubElement(element, "mac", address=wanted.mac)
     if wanted.source:
         SubElement(element, "source", {wanted.kind: wanted.source})
     SubElement(element, "model", type=model.value)
+    if not boot_rom:
+        SubElement(element, "rom", enabled="no")
     return element
 
 
