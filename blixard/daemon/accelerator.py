@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 
@@ -12,6 +11,8 @@ from blixard.aiokit.blocking import in_thread
 from blixard.config.settings import Settings
 from blixard.daemon import host
 from blixard.vm.backend import Accelerator
+
+KVM_DEVICE = Path("/dev/kvm")
 
 _log = structlog.get_logger(__name__)
 
@@ -23,7 +24,7 @@ async def find_accelerator(settings: Settings) -> Accelerator:
     """
     if settings.vm.accelerator != "auto":
         return Accelerator(settings.vm.accelerator)
-    if not os.access("/dev/kvm", os.R_OK | os.W_OK):
+    if not await in_thread(_can_open_kvm):
         return Accelerator.TCG
     kept = Path(settings.node.data_dir) / "accelerator"
     mark = f"{host.boot_id()} {shutil.which('qemu-system-x86_64')}"
@@ -40,6 +41,31 @@ async def find_accelerator(settings: Settings) -> Accelerator:
         )
     await in_thread(lambda: _keep(kept, f"{mark} {found.value}\n"))
     return found
+
+
+def _can_open_kvm() -> bool:
+    """Whether this process can; the log says why not. Blocks."""
+    try:
+        KVM_DEVICE.open("r+b", buffering=0).close()
+    except FileNotFoundError:
+        from blixard.vm.libvirt.accelerator import cpu_flags  # noqa: PLC0415 - only without KVM
+
+        if cpu_flags().isdisjoint({"vmx", "svm"}):
+            _log.info("the CPU does not support virtualization; guests are emulated and slow")
+        else:
+            _log.warning(
+                "the KVM module is not loaded; guests are emulated and slow",
+                remedy="modprobe kvm_intel (or kvm_amd), then restart blixardd",
+            )
+    except OSError as error:
+        _log.warning(
+            "cannot open /dev/kvm; guests are emulated and slow",
+            error=error.strerror,
+            remedy="restart blixardd: systemd denies a device that appeared after the unit started",
+        )
+    else:
+        return True
+    return False
 
 
 def _read_kept(kept: Path, mark: str) -> Accelerator | None:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import msgspec
+import structlog
 from msgspec.structs import replace
 
 from blixard import __version__
@@ -18,14 +19,16 @@ from blixard.model.command import (
 )
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import NodeRecord
-from blixard.vm.backend import Backend
+from blixard.vm.backend import Backend, HostFacts
 
 RETRY_SECONDS = 1.0
+
+_log = structlog.get_logger(__name__)
 
 
 async def describe(settings: Settings, backend: Backend, address: str) -> NodeRecord:
     """This node: its hypervisor, its settings, its version."""
-    facts = await backend.facts()
+    facts = await _host_facts(backend)
     return NodeRecord(
         name=settings.node.name,
         version=__version__,
@@ -42,6 +45,18 @@ async def describe(settings: Settings, backend: Backend, address: str) -> NodeRe
         nat_subnet=facts.nat_subnet or msgspec.UNSET,
         mtus=dict(facts.mtus) if settings.networks else msgspec.UNSET,
     )
+
+
+async def _host_facts(backend: Backend) -> HostFacts:
+    """Asks until libvirt answers: its first probe of a new QEMU can outlast a call's timeout."""
+    while True:
+        try:
+            return await backend.facts()
+        except BlixardError as error:
+            if error.code is not Code.UNAVAILABLE:
+                raise
+            _log.warning("waiting for the hypervisor to describe the host", error=str(error))
+        await asyncio.sleep(RETRY_SECONDS)
 
 
 def legible(record: NodeRecord, level: int) -> NodeRecord:

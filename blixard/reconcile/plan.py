@@ -95,6 +95,9 @@ def plan(record: VmRecord, seen: Observation | None, stopping: Stopping | None, 
     planned = _power(record, seen, stopping, now)
     if seen.revision != record.config_revision and not _is_ending(record, planned):
         return Plan(step=Step.DEFINE)
+    # A saved guest continues with the definition that was saved with it.
+    if planned.step is Step.START and seen.other_accelerator and is_off(seen) and not seen.saved:
+        return Plan(step=Step.DEFINE)
     if planned.step in {Step.NOTHING, Step.START} and _rename_due(record, seen):
         return Plan(step=Step.RENAME)
     # Before a start, so that the guest boots with it; not in the way of a stop.

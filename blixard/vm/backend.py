@@ -126,11 +126,13 @@ class GuestPlatform(msgspec.Struct, frozen=True, kw_only=True):
 
     :param number: the platform's, which :class:`Observation` returns.
     :param cpu: None for the host's own.
+    :param nic_boot_roms: whether network cards have a boot ROM.
     """
 
     number: int
     machine: str
     cpu: GuestCpu | None
+    nic_boot_roms: bool = True
 
 
 class Domain(msgspec.Struct, frozen=True, kw_only=True):
@@ -201,6 +203,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param machine: the running guest's machine type; '' while it is off.
     :param platform: the number of the platform that it was started with; 0 for none.
     :param leased: what DHCP has given to cards of the running guest on ``nat``, by MAC.
+    :param other_accelerator: the persistent definition is not for the backend's accelerator.
     """
 
     uuid: str
@@ -225,6 +228,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     machine: str = ""
     platform: int = 0
     leased: Mapping[str, str] = {}
+    other_accelerator: bool = False
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
+from structlog.testing import capture_logs
 
 from blixard.config import settings as s
 from blixard.daemon import host
@@ -46,3 +47,23 @@ async def test_one_guest_a_boot_is_enough(tmp_path: Path) -> None:
 async def test_an_answer_that_cannot_be_kept_is_good_all_the_same(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     await find_accelerator(settings(tmp_path / "file" / "data", "auto"))
+
+
+@pytest.mark.parametrize(
+    ("device", "flag", "level", "text"),
+    [
+        (".", "svm", "warning", "cannot open /dev/kvm"),
+        ("missing", "svm", "warning", "module is not loaded"),
+        ("missing", "sse2", "info", "does not support virtualization"),
+    ],
+)
+async def test_the_log_says_why_guests_are_emulated(
+    tmp_path: Path, device: str, flag: str, level: str, text: str
+) -> None:
+    with pytest.MonkeyPatch.context() as patch, capture_logs() as events:
+        patch.setattr("blixard.daemon.accelerator.KVM_DEVICE", tmp_path / device)
+        patch.setattr("blixard.vm.libvirt.accelerator.cpu_flags", lambda: frozenset({flag}))
+        assert await find_accelerator(settings(tmp_path, "auto")) is Accelerator.TCG
+    (event,) = events
+    assert event["log_level"] == level
+    assert text in event["event"]

@@ -8,7 +8,9 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.daemon import description
 from blixard.model import command as c
+from blixard.model.errors import BlixardError, Code
 from tests.support.node import InProcessNode
 
 
@@ -33,3 +35,17 @@ async def test_what_older_members_cannot_read_is_said_once_there_are_none(
     await node.until(is_whole)
     await node.stop()
     assert all(sharing is UNSET for level, sharing in said if level < c.SHARING_LEVEL)
+
+
+async def test_a_node_waits_for_a_hypervisor_that_is_slow_to_describe_the_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(description, "RETRY_SECONDS", 0.0)
+    node, timeouts = InProcessNode(tmp_path), [BlixardError(Code.UNAVAILABLE, "timed out")] * 2
+    node.fail = lambda operation, uuid: (
+        timeouts.pop() if timeouts and operation == "facts" else None
+    )
+    await node.start()
+    assert node.state.nodes["n1"].cpus > 0
+    await node.stop()
+    assert not timeouts

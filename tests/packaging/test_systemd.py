@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from blixard.daemon import host
+from blixard.daemon.main import EXIT_CONFIG
 from blixard.security.sandbox import IMAGE_USER
 
 PACKAGING = Path(__file__).parents[2] / "packaging"
@@ -147,3 +148,12 @@ def test_tmpfiles_makes_what_the_unit_makes(tmp_path: Path) -> None:
     for path, setting in (("var/lib", "StateDirectory"), ("run", "RuntimeDirectory")):
         mode = (tmp_path / path / unit[setting]).stat().st_mode
         assert stat.S_IMODE(mode) == int(unit[f"{setting}Mode"], 8)
+
+
+def test_the_unit_waits_for_its_kernel_modules() -> None:
+    """tests/real_host shows the effect on a host that boots."""
+    lines = [line.split("=", 1) for line in UNIT.read_text().splitlines() if "=" in line]
+    modules = {f"modprobe@{name}.service" for name in ("kvm_intel", "kvm_amd", "tcp_bbr")}
+    for setting in ("Wants", "After"):
+        assert modules <= {unit for key, units in lines if key == setting for unit in units.split()}
+    assert ["RestartPreventExitStatus", str(EXIT_CONFIG)] in lines

@@ -548,3 +548,19 @@ def test_a_domain_is_renamed_when_it_is_off_and_before_it_starts(
     first = step if step is Step.SHUTDOWN else Step.DEFINE
     assert plan(renamed, seen(state, revision=0), None, NOW).step is first
     assert plan(renamed, seen(state, name="shop"), None, NOW).step is not Step.RENAME
+
+
+@pytest.mark.parametrize(
+    ("vm", "state", "saved", "step"),
+    [
+        (record(ON), D.STOPPED, False, Step.DEFINE),
+        (record(ON, action=RESTART, reported=HALF), D.STOPPED, False, Step.DEFINE),
+        (record(ON), D.STOPPED, True, Step.START),
+        (record(ON), D.PAUSED, False, Step.START),
+        (record(ON, settled=True), D.RUNNING, False, Step.NOTHING),
+    ],
+)
+def test_a_domain_for_another_accelerator_is_redefined_before_a_boot(
+    vm: VmRecord, state: DomainState, saved: bool, step: Step
+) -> None:
+    assert plan(vm, seen(state, saved=saved, other_accelerator=True), None, NOW).step is step

@@ -18,6 +18,7 @@ from blixard.vm.backend import Accelerator
 
 QEMU = "qemu-system-x86_64"
 TIMEOUT_SECONDS = 10.0
+PHYSICAL_TIMEOUT_SECONDS = 60.0
 SLOWER_THAN_TCG = 2
 SLACK_SECONDS = 0.5
 
@@ -38,17 +39,29 @@ _DISK_BYTES = 1 << 20
 BOOT_DISK = (_CODE.ljust(510, b"\0") + b"\x55\xaa").ljust(_DISK_BYTES, b"\0")
 
 
-async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS) -> Accelerator:
-    """KVM if a guest ran on it just now, and not much slower than emulated; else TCG.
+def cpu_flags() -> frozenset[str]:
+    """The flags of this host's CPU, among the other words of /proc/cpuinfo."""
+    return frozenset(Path("/proc/cpuinfo").read_text(errors="replace").split())
 
-    Nested hosts exist whose KVM runs a guest to its end fifty times slower than TCG does, so
-    that it ran at all is not enough: both run side by side, and TCG sets the pace. Ask once
-    and keep the answer.
+
+async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS) -> Accelerator:
+    """KVM if a guest ran on it just now; else TCG.
+
+    On some virtual hosts KVM runs a guest fifty times slower than TCG does. There both run side by
+    side, and KVM must not be much slower. A physical host skips that comparison, which it could
+    only lose by chance, as under the load of a boot.
+
+    :param timeout_seconds: for each guest on a virtual host.
 
     Raises FAILED_PRECONDITION if QEMU is not installed.
     """
     if shutil.which(program) is None:
         raise _missing(program)
+    if "hypervisor" not in await asyncio.to_thread(cpu_flags):
+        works = await runs_guest(
+            Accelerator.KVM, program=program, timeout_seconds=PHYSICAL_TIMEOUT_SECONDS
+        )
+        return Accelerator.KVM if works else Accelerator.TCG
     started = time.monotonic()
     run = partial(runs_guest, program=program, timeout_seconds=timeout_seconds)
     async with asyncio.TaskGroup() as group:

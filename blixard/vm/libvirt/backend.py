@@ -128,7 +128,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         self._receptions, self._histories = {}, {}
         self._ways = {}
         self._define_anew = self._define
-        self._definitions = Definitions()
+        self._definitions = Definitions(accelerator)
         self._events = EventQueue()
         self._ours: set[str] = set()  # domains reported so far, to report their end as well
         self._serial = SerialWork()

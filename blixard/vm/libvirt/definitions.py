@@ -19,6 +19,7 @@ import libvirt
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
+from blixard.vm.backend import Accelerator
 from blixard.vm.libvirt.domain_xml import Definition, read_definition
 from blixard.vm.libvirt.errors import (
     RETRY_AFTER_SECONDS,
@@ -118,10 +119,18 @@ def definition_xml(domain: Any, *, live: bool = False) -> str:
 
 
 class Definitions:
-    """Reads definitions of ours and remembers them. Used by several threads."""
+    """Reads definitions of ours and remembers them. Used by several threads.
 
-    def __init__(self) -> None:
+    :param accelerator: the one that new definitions are written for.
+    """
+
+    def __init__(self, accelerator: Accelerator) -> None:
+        self._accelerator = accelerator
         self._read: dict[tuple[str, bool], Definition] = {}
+
+    def has_other_accelerator(self, definition: Definition) -> bool:
+        """Whether the definition was written while the node had another accelerator."""
+        return definition.accelerator not in {None, self._accelerator}
 
     def read(self, domain: Any, *, live: bool) -> Definition | None:
         """The persistent definition or the running guest's; None if it has no mark.

@@ -36,7 +36,7 @@ from blixard.vm.libvirt.mark import (
     read_mark,
     write_addresses,
 )
-from blixard.vm.libvirt.nics_xml import Card, card, cards, interface, kept_addresses
+from blixard.vm.libvirt.nics_xml import Card, card, cards, has_boot_roms, interface, kept_addresses
 from blixard.vm.libvirt.ports_xml import add_hotplug_ports
 from blixard.vm.libvirt.shape import changed, shape
 from blixard.vm.network_table import BUILT_IN_ALONE, NetworkTable
@@ -67,7 +67,8 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     restart; 0 where the text does not say. ``has_display``: whether there is a screen to look at.
     ``reverting`` is the order of the note that revert_xml() makes; 0 without one. ``addresses`` are
     those that DHCP is to give to its cards, by MAC. ``machine`` is the machine type, ``platform``
-    the number of the platform; in a running guest's, that of its boot.
+    the number of the platform; in a running guest's, that of its boot. ``accelerator`` is the one
+    that the domain's type asks for.
     """
 
     uuid: str
@@ -88,6 +89,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     machine: str = ""
     platform: int = 0
     addresses: Mapping[str, str] = {}
+    accelerator: Accelerator | None = None
 
 
 def domain_xml(
@@ -116,7 +118,7 @@ def domain_xml(
     hardware_xml.add_controllers(devices, domain)
     machine_xml.add_disk_queues(devices, domain)
     for nic in domain.nics:
-        devices.append(interface(card(nic, networks), nic.model))
+        devices.append(interface(card(nic, networks), nic.model, boot_rom=has_boot_roms(domain)))
     _add_console(devices, domain.console_log)
     _add_helpers(devices, domain)
     hardware_xml.add_tpm(devices, domain)
@@ -170,6 +172,7 @@ def read_definition(xml: str) -> Definition | None:
         machine="" if (system := root.find("os/type")) is None else system.get("machine", ""),
         platform=mark.platform,
         addresses=mark.addresses,
+        accelerator=_ACCELERATOR.get(root.get("type", "")),
     )
 
 
@@ -219,6 +222,7 @@ def root_disk_path(root: Element) -> str:
 
 
 _DOMAIN_TYPE = {Accelerator.KVM: "kvm", Accelerator.TCG: "qemu"}
+_ACCELERATOR = {name: accelerator for accelerator, name in _DOMAIN_TYPE.items()}
 _OFFSET = {GuestClock.UTC: "utc", GuestClock.LOCAL: "localtime"}
 
 

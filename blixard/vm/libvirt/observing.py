@@ -128,6 +128,7 @@ def _observe(domain: Any, definitions: Definitions) -> Observation | None:
         machine="" if live is None else live.machine,
         platform=0 if live is None else live.platform,
         leased=known.leased,
+        other_accelerator=definitions.has_other_accelerator(definition),
     )
 
 

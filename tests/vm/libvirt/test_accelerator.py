@@ -4,10 +4,19 @@ import shutil
 from pathlib import Path
 
 import pytest
+import uvloop
 
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.backend import Accelerator
 from blixard.vm.libvirt.accelerator import QEMU, probe, runs_guest
+
+
+@pytest.fixture(autouse=True)
+def flags(monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """Those of the host's CPU: a virtual host, unless a test changes them."""
+    flags = {"hypervisor"}
+    monkeypatch.setattr("blixard.vm.libvirt.accelerator.cpu_flags", lambda: flags)
+    return flags
 
 
 def program(tmp_path: Path, body: str) -> str:
@@ -55,3 +64,19 @@ async def test_qemu_must_be_installed():
     with pytest.raises(BlixardError) as caught:
         await probe(program="/nonexistent/qemu")
     assert caught.value.code is Code.FAILED_PRECONDITION
+
+
+async def test_only_a_virtual_host_compares_kvm_with_emulation(
+    tmp_path: Path, flags: set[str], monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr("blixard.vm.libvirt.accelerator.SLOWER_THAN_TCG", 0)
+    monkeypatch.setattr("blixard.vm.libvirt.accelerator.SLACK_SECONDS", 0.0)
+    slow_kvm = program(tmp_path, 'case "$*" in *accel=kvm*) sleep 2 ;; esac; exit 85')
+    assert await probe(program=slow_kvm) is Accelerator.TCG
+    flags.clear()
+    assert await probe(program=slow_kvm) is Accelerator.KVM
+    assert await probe(program=program(tmp_path, "exit 1")) is Accelerator.TCG
+
+
+def test_the_probe_works_on_uvloop(tmp_path: Path):
+    assert uvloop.run(runs_guest(Accelerator.KVM, program=program(tmp_path, "exit 85")))

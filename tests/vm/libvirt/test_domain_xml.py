@@ -94,6 +94,7 @@ def test_what_is_written_is_read_back(domain: Domain):
         revision=domain.revision,
         directory=domain.directory,
         owner="node-7",
+        accelerator=Accelerator.KVM,
         cards=tuple(card(nic, BUILT_IN_ALONE) for nic in domain.nics),
         addresses={nic.mac: nic.address for nic in domain.nics if nic.address},
         disk_path=domain.overlay.path,

@@ -1,0 +1,24 @@
+"""The check that the daemon uses KVM where KVM works."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from blixard.cli.doctor.facts import Facts, Finding, Level
+
+
+def accelerator(facts: Facts) -> Iterator[Finding]:
+    """The daemon chooses its accelerator once, at its start, and may have found no KVM then."""
+    used = facts.daemon.accelerator
+    if not used or facts.wanted.backend != "libvirt":
+        return
+    if used == "tcg" and facts.kvm.runs_guest:
+        yield Finding(
+            check="accelerator",
+            level=Level.WARN,
+            message="KVM works, but blixardd emulates its guests",
+            remedy=f"rm -f {facts.storage.path}/accelerator; systemctl restart blixardd; "
+            "then restart the VMs",
+        )
+    else:
+        yield Finding(check="accelerator", level=Level.OK, message=f"blixardd uses {used}")
