@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
+from blixard.cli.doctor.accelerator import accelerator
 from blixard.cli.doctor.backup_stores import backup_stores
 from blixard.cli.doctor.clocks import clock, clocks
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guest_logs import judge as judge_guest_logs
 from blixard.cli.doctor.networks import networks
+from blixard.cli.doctor.scratch_space import scratch_space
 from blixard.cli.doctor.split_brains import split_brains
 from blixard.cli.doctor.vm_damage import vm_damage
 
@@ -34,12 +36,14 @@ def judge(facts: Facts) -> tuple[Finding, ...]:
         tpm,
         kvm,
         kvm_device,
+        accelerator,
         group,
         sockets,
         daemon,
         ports,
         storage,
         direct_io,
+        scratch_space,
         backup_stores,
         vm_damage,
         certificate,
@@ -290,7 +294,7 @@ def ports(facts: Facts) -> Iterator[Finding]:
     """The listeners' ports, where somebody else has them."""
     for port in facts.ports:
         if not port.listening:
-            where = "nobody listens" if not facts.daemon.version else "not where blixardd listens"
+            where = "nobody listens" if not facts.daemon.version else "free; opened on first use"
             yield _ok("port", f"{port.number} ({port.setting}): {where}")
         elif port.ours or (not port.process and facts.daemon.version):
             yield _ok("port", f"{port.number} ({port.setting}): blixardd")

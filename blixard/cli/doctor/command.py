@@ -64,7 +64,7 @@ def text(findings: tuple[Finding, ...], *, quiet: bool = False) -> str:
 async def gather(session: Session, path: Path, *, probe: bool) -> Facts:
     """Everything that is checked. The daemon need not run."""
     from blixard.cli.doctor import gather as of  # noqa: PLC0415 - needs much that others do not
-    from blixard.cli.doctor import guest_logs, listeners  # noqa: PLC0415
+    from blixard.cli.doctor import guest_logs, listeners, scratch_space  # noqa: PLC0415
     from blixard.cli.doctor.networks import network_facts  # noqa: PLC0415
 
     config, settings = await asyncio.to_thread(of.config, path)
@@ -94,6 +94,7 @@ async def gather(session: Session, path: Path, *, probe: bool) -> Facts:
         system=await asyncio.to_thread(of.system),
         guest_logs=await asyncio.to_thread(guest_logs.gather),
         networks=await asyncio.to_thread(network_facts, settings),
+        scratch_free_bytes=await asyncio.to_thread(scratch_space.free_bytes),
     )
 
 
@@ -145,8 +146,9 @@ async def _daemon(session: Session, settings: Settings) -> Daemon:
         if not health.healthy:
             return Daemon(endpoint=endpoint, version="?", message=health.message, members=members)
         status = await client.status()
+        used = next((n.accelerator for n in status.nodes if n.name == settings.node.name), "")
         found = Daemon(endpoint=endpoint, version=status.version, healthy=True, members=members)
-        found = replace(found, split_brains=status.split_brains)
+        found = replace(found, split_brains=status.split_brains, accelerator=used)
         with suppress(BlixardError):  # the host's own findings matter more
             found = replace(found, vms=await client.list_vms())
         return await _with_stores(client, found) if settings.backup.stores else found

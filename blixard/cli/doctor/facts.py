@@ -94,6 +94,7 @@ class Daemon:
     stores_problem: str = ""  # why it does not say how they are
     split_brains: int = 0
     vms: tuple[Vm, ...] = ()
+    accelerator: str = ""  # of this host's node; '' where it is not known
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -204,3 +205,4 @@ class Facts:
     system: System
     guest_logs: GuestLogs = GuestLogs()
     networks: NetworkFacts = NetworkFacts()
+    scratch_free_bytes: int | None = None

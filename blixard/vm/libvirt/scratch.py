@@ -17,8 +17,9 @@ from blixard.vm.libvirt.bitmaps import Survey, went_off
 from blixard.vm.libvirt.pulling import Place
 from blixard.vm.qemu_img import create_qcow2_in
 
-LAST_BYTES = 256 << 20
-"""They leave so much of their file system free, or of a small one a quarter."""
+LAST_BYTES = 1 << 30
+"""Scratch files leave so much of their file system free, or a quarter of a small one. It is usually
+the root file system, which the journal and the Raft log need too."""
 LOOK_SECONDS = 0.1
 _LOOKS_AHEAD = 10
 

@@ -15,6 +15,7 @@ from blixard.cli.doctor.facts import (
     Config,
     Daemon,
     Facts,
+    Finding,
     Kvm,
     Level,
     NetworkFacts,
@@ -351,3 +352,28 @@ def test_lines_are_aligned_and_name_the_remedy() -> None:
     (clock,) = [line for line in lines if " clock " in line]
     assert clock.startswith("warn  clock")
     assert clock.endswith("-> apt-get install systemd-timesyncd")
+
+
+def finding_of(facts: Facts, check: str) -> Finding:
+    (found,) = (finding for finding in checks.judge(facts) if finding.check == check)
+    return found
+
+
+def test_a_daemon_that_emulates_although_kvm_works_is_found() -> None:
+    emulating = changed("daemon", accelerator="tcg")
+    found = finding_of(emulating, "accelerator")
+    assert found.level is Level.WARN
+    assert "systemctl restart blixardd" in found.remedy
+    without_kvm = replace(emulating, kvm=replace(GOOD.kvm, runs_guest=False))
+    for facts in (without_kvm, changed("daemon", accelerator="kvm")):
+        assert finding_of(facts, "accelerator").level is Level.OK
+
+
+@pytest.mark.parametrize(("gib", "level"), [(2, Level.WARN), (50, Level.OK)])
+def test_little_space_for_scratch_files_is_found(gib: int, level: Level) -> None:
+    assert finding_of(replace(GOOD, scratch_free_bytes=gib << 30), "scratch").level is level
+
+
+def test_a_port_that_is_not_open_yet_does_not_read_like_a_fault() -> None:
+    facts = replace(GOOD, ports=(Port(setting="p2p.bind_address", number=7003),))
+    assert finding_of(facts, "port").message == "7003 (p2p.bind_address): free; opened on first use"
