@@ -20,7 +20,7 @@ from blixard.model.spelling import MAC_PATTERN
 from blixard.model.standby import COPIES_MAX, EVERY_SECONDS_MAX
 from blixard.model.tenant import SHARED
 from blixard.model.vm import NAT_NETWORK, DiskSpec, NicSpec, VmSpec
-from blixard.model.vm_fields import BY_NAME, FIELDS, Field, FieldType
+from blixard.model.vm_fields import BY_NAME, FIELDS, STORED_VCPUS_MAX, Field, FieldType
 from blixard.model.volume import SIZE_MIB_MAX
 
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
@@ -317,6 +317,12 @@ def vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
     for name, rule in SPEC.items():
         if name in given and name != "name":
             rule.check(getattr(spec, name), f"spec.{name}")
+
+
+def stored_vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
+    """Like `vm_spec`, for a backup: its VM may have as many CPUs as older versions allowed."""
+    counts = {"vcpus": spec.vcpus, "max_vcpus": spec.max_vcpus}
+    vm_spec(spec, given - {name for name, n in counts.items() if 0 < n <= STORED_VCPUS_MAX})
 
 
 def is_caller(value: str) -> bool:

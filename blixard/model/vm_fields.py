@@ -19,6 +19,11 @@ from blixard.model.quiesce import Quiesce
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
+VCPUS_MAX = 255
+"""A guest with more needs an emulated IOMMU, without which libvirt 9.0 refuses to define it."""
+STORED_VCPUS_MAX = 512
+"""The limit up to version 0.10.0, which stored VMs and their backups may still reach."""
+
 
 class Change(StrEnum):
     """When a change of a field takes effect."""
@@ -117,7 +122,7 @@ FIELDS: tuple[Field, ...] = (
         unit="CPUs",
         default=1,
         minimum=1,
-        maximum=512,
+        maximum=VCPUS_MAX,
     ),
     Field(
         name="memory_mib",
@@ -215,7 +220,7 @@ FIELDS: tuple[Field, ...] = (
         change=Change.REBOOT,
         unit="CPUs",
         default_text="vcpus",
-        maximum=512,
+        maximum=VCPUS_MAX,
     ),
     Field(
         name="max_memory_mib",

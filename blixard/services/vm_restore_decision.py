@@ -53,7 +53,7 @@ class Return:
         self.spec = replace(
             spec, disks=tuple(disks), disk_mib=-(-found.body.root.size_bytes // MIB)
         )
-        validate.vm_spec(self.spec, given_fields(self.spec, ()))
+        validate.stored_vm_spec(self.spec, given_fields(self.spec, ()))
         self._old = ctx.core.state.vm(self._name) if request.replace else None
         self._tenant = self._owner()
         draw = ctx.core.random

@@ -240,3 +240,12 @@ def test_good_durations_and_large_limits_are_written_out() -> None:
 def test_long_values_are_cut() -> None:
     assert v.shown("x" * 61) == f"'{'x' * 60}' (cut, 61 characters)"
     assert v.shown("\x1b") == r"'\x1b'"
+
+
+def test_more_than_255_cpus_are_refused_but_restored_from_an_older_backup() -> None:
+    spec, both = VmSpec(name="big", vcpus=300, max_vcpus=512), frozenset({"vcpus", "max_vcpus"})
+    with pytest.raises(BlixardError, match="at most 255"):
+        v.vm_spec(spec, both)
+    v.stored_vm_spec(spec, both)
+    with pytest.raises(BlixardError, match="513 is too large"):
+        v.stored_vm_spec(VmSpec(name="big", vcpus=513), both)

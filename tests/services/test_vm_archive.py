@@ -295,7 +295,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     "secrets": (lambda s, m, d: whole(edited(m, spec={"user_data": "x"}), d), "user-data"),
     "a bad name": (lambda s, m, d: whole(edited(m, spec={"name": "../x"}), d), "letters"),
     "a long name": (lambda s, m, d: whole(edited(m, spec={"name": "a" * 10**4}), d), "letters"),
-    "too many CPUs": (lambda s, m, d: whole(edited(m, spec={"vcpus": 10**9}), d), "512"),
+    "too many CPUs": (lambda s, m, d: whole(edited(m, spec={"vcpus": 10**9}), d), "255"),
     "too much memory": (lambda s, m, d: whole(edited(m, spec={"memory_mib": 9000}), d), "8192"),
     "a taken name": (lambda s, m, d: whole(edited(m, spec={"name": "web1"}), d), "exists already"),
     "an empty disk": (lambda s, m, d: whole(m, b""), "0 bytes"),
