@@ -218,3 +218,42 @@ def test_the_wheel_names_the_versions_that_were_tested(tmp_path: Path) -> None:
     with zipfile.ZipFile(wheel) as opened:
         names = {Path(name).name for name in opened.namelist() if "/blixard/constraints/" in name}
     assert names == {one.name for one in (ROOT / "constraints").iterdir()}
+
+
+@pytest.mark.programs
+def test_guests_get_dhcp_and_dns_and_shut_down_in_parallel(tmp_path: Path) -> None:
+    role, rules, play = ROLES / "node", tmp_path / "ports.nft", tmp_path / "play.yml"
+    untouched, customized = tmp_path / "untouched", tmp_path / "customized"
+    customized.write_text("PARALLEL_SHUTDOWN=4\n")
+    template = {"src": str(role / "templates" / "ports.nft.j2"), "dest": str(rules)}
+    shutdown = {"ansible.builtin.include_tasks": str(role / "tasks" / "shutdown.yml")}
+    tasks = [
+        {"ansible.builtin.template": template},
+        *(
+            {**shutdown, "vars": {"blixard_libvirt_guests": str(f)}}
+            for f in (untouched, customized)
+        ),
+    ]
+    variables = {
+        "ansible_python_interpreter": sys.executable,
+        "blixard_settings": {"vm": {"nat_network": "guests0"}},
+    }
+    files = [str(role / part / "main.yml") for part in ("defaults", "vars")]
+    hosts = {"hosts": "localhost", "gather_facts": False, "vars_files": files, "tasks": tasks}
+    play.write_text(json.dumps([hosts]))
+    subprocess.run(
+        [
+            *(Path(sys.executable).with_name("ansible-playbook"), "--connection=local", play),
+            f"--extra-vars={json.dumps(variables)}",
+        ],
+        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+        cwd=tmp_path,
+        check=True,
+    )
+    assert rules.read_text().splitlines()[-2:] == [
+        'add rule inet filter blixard iifname "guests0" udp dport { 53, 67 } accept',
+        'add rule inet filter blixard iifname "guests0" tcp dport 53 accept',
+    ]
+    for file, expected in ((untouched, "1000"), (customized, "4")):
+        read = ["sh", "-c", f'. {file} && printf %s "$PARALLEL_SHUTDOWN"']
+        assert subprocess.run(read, capture_output=True, text=True, check=True).stdout == expected

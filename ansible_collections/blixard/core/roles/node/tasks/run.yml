@@ -22,6 +22,9 @@
 - name: Let libvirt ask what may start here
   ansible.builtin.include_tasks: hook.yml
 
+- name: Configure how guests shut down with the host
+  ansible.builtin.include_tasks: shutdown.yml
+
 - name: Create the accounts
   ansible.builtin.command:
     argv: [systemd-sysusers, blixard.conf]

@@ -24,6 +24,7 @@ blixard_on_etcd:
 blixard_all_settings: >-
   {{ blixard_settings | combine(blixard_on_etcd, recursive=true) if blixard_consensus == 'etcd' else blixard_settings }}
 blixard_all_ports: "{{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else []) }}"
+blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
 
 # The engine that is asked for, and those whose files the host has.
 blixard_engine: >-
@@ -46,6 +47,7 @@ blixard_host_files:
   completions/blixard.bash: /usr/share/bash-completion/completions/blixard
 
 blixard_hook: /etc/libvirt/hooks/qemu.d/blixard
+blixard_libvirt_guests: /etc/default/libvirt-guests
 
 blixard_links:
   /opt/blixard/current: "{{ blixard_home }}"
