@@ -1,4 +1,4 @@
-"""What a call is about: whose thing, and whose a new one is to be. Pure."""
+"""Determines the resources that a call refers to, and the tenant of new resources. Does no I/O."""
 
 from __future__ import annotations
 
@@ -29,9 +29,12 @@ THING = "name"
 
 
 def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
-    """What the caller needs the right to: the thing, what goes into it, and where an image goes.
+    """Return the resources on which the caller needs permission.
 
-    :param state: as the caller sees it.
+    These are the call's subject, a clone's source, newly attached volumes, and the subject as it
+    would be in a destination tenant.
+
+    :param state: the state, scoped to the caller's tenants.
     """
     if call.backups:
         return tuple(dict.fromkeys(_backup(state, backup) for backup in call.backups))
@@ -45,12 +48,12 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     kind, name, record = find(state, call.request)
     asked = getattr(call.request, "tenant", "")
     if record is None and (operation := _named_operation(call, state)) is not None:
-        asked = operation.owner  # its VM is gone
+        asked = operation.owner  # the operation's VM was deleted
     volumes = _attached(state, call.request, record)
     if record is None and (source := _source(state, call.request)) is not None:
         labels = _labels(call.request) or labels_of(source.spec.labels)
-        new_one = replace(of(source), name=name, tenant=asked or source.owner, labels=labels)
-        return of(source), new_one, *volumes
+        clone = replace(of(source), name=name, tenant=asked or source.owner, labels=labels)
+        return of(source), clone, *volumes
     if record is None:
         new = call.method.effect is Effect.REPLICATED and not asked
         tenant = home(call.principal) if new else asked
@@ -65,9 +68,7 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
 
 
 def _node(call: Call, state: ClusterState) -> str | None:
-    """The node that a call is about, also by an operation with several VMs; None where it is about
-    none.
-    """
+    """Return the node that a call refers to, directly or via a multi-VM operation, or None."""
     request: Any = call.request
     if isinstance(request, _ABOUT_NODES):
         return request.name
@@ -84,9 +85,9 @@ def _named_operation(call: Call, state: ClusterState) -> OperationRecord | None:
 
 
 def awaits_backups(call: Call, state: ClusterState) -> bool:
-    """Whether the call's resource is unknown until its handler has read the backup store.
+    """Return whether the call's resource is unknown until its handler has read the backup store.
 
-    That is so if the request gives backup IDs, or a name that no VM has now.
+    This is the case if the request gives backup IDs, or a name that no VM currently has.
     """
     request: Any = call.request
     if call.backups is not None or not isinstance(request, _ABOUT_BACKUPS):
@@ -99,24 +100,24 @@ def awaits_backups(call: Call, state: ClusterState) -> bool:
 
 
 def of_backup(backup: VmBackup) -> Resource:
-    """The VM as it was when the backup was taken, as policies see it."""
+    """Return the policy resource for a VM as it was when the backup was taken."""
     return Resource("vm", backup.name, backup.tenant, backup.node, labels_of(backup.labels))
 
 
 def current_vm(state: ClusterState, uuid: str) -> VmRecord | None:
-    """The VM with a UUID, unless it is gone or belongs to a tenant that the caller cannot see."""
+    """Return the VM with a UUID, or None if it is deleted or hidden from the caller."""
     vm = state.vms.get(uuid)
     return None if vm is None else state.vm(vm.name)
 
 
 def _backup(state: ClusterState, backup: VmBackup) -> Resource:
-    """A call on a backup needs a permit for the VM as it is now, if the VM still exists."""
+    """Return the resource to authorize for a backup: the current VM, if it still exists."""
     vm = current_vm(state, backup.uuid)
     return of_backup(backup) if vm is None else of(vm)
 
 
 def resolved(call: Call, state: ClusterState) -> Resource | None:
-    """The existing resource that the audit log names for a call, however the request names it."""
+    """Return the existing resource to record in the audit log, however the request names it."""
     if call.backups:
         backup = call.backups[0]
         found = _backup(state, backup)
@@ -129,7 +130,7 @@ def resolved(call: Call, state: ClusterState) -> Resource | None:
 
 
 def _schedule(call: Call, state: ClusterState) -> Resource:
-    """To policies a schedule is the cluster's, under its own name and tenant."""
+    """Return a schedule's policy resource: the cluster, with the schedule's name and tenant."""
     request: Any = call.request
     name = getattr(getattr(request, "spec", request), "name", "")
     if (found := state.schedules.get(name)) is not None:
@@ -139,7 +140,7 @@ def _schedule(call: Call, state: ClusterState) -> Resource:
 
 
 def of(record: Record) -> Resource:
-    """A thing, as policies see it."""
+    """Return the policy resource for a VM, image or volume."""
     if isinstance(record, ImageRecord):
         return Resource(kind="image", name=record.key, tenant=record.owner)
     if isinstance(record, VolumeRecord):
@@ -154,7 +155,7 @@ def of(record: Record) -> Resource:
 
 
 def labels_of(labels: Mapping[str, str]) -> tuple[str, ...]:
-    """Labels as policies see them."""
+    """Return labels in the form that policies use: sorted `key=value` strings."""
     return tuple(sorted(map("=".join, labels.items()))) if labels else ()
 
 
@@ -164,21 +165,23 @@ def _labels(request: Any) -> tuple[str, ...]:
 
 
 def home(principal: Principal) -> str:
-    """Whose a new thing is where the caller does not say; '' where that is not clear."""
+    """Return the principal's default tenant for new resources, or '' if that is ambiguous."""
     if not principal.tenants or DEFAULT in principal.tenants:
         return DEFAULT
     return principal.tenants[0] if len(principal.tenants) == 1 else ""
 
 
 def check_kept(call: Call, state: ClusterState) -> None:
-    """VMs and volumes stay with their tenant, unless a new one is named for a VM: two teams may
-    want one name, and the later one must not get the other's VM.
+    """Reject a request that names a different tenant than the one that owns the VM or volume.
+
+    Two teams may choose the same name, and the second team must not take over the first team's VM.
+    A VM changes tenant only through `new_tenant`.
 
     :raises BlixardError: FAILED_PRECONDITION.
     """
     asked = getattr(call.request, "tenant", "")
     if isinstance(call.request, _ABOUT_BACKUPS):
-        return  # who has the name now says nothing of whose a backup is
+        return  # the current owner of the name need not be the owner of the backup
     if not asked or call.method.service not in {"VmService", "VolumeService"}:
         return
     kind, name, record = _FINDERS[call.method.service](state, call.request)
@@ -193,7 +196,7 @@ def check_kept(call: Call, state: ClusterState) -> None:
 
 
 def new_owner(principal: Principal, asked: str) -> str:
-    """Whose a new thing is. :raises BlixardError: INVALID_ARGUMENT where the caller must say."""
+    """Return a new resource's tenant. :raises BlixardError: INVALID_ARGUMENT if ambiguous."""
     if tenant := asked or home(principal):
         return tenant
     raise invalid("tenant", f"missing: one of {', '.join(principal.tenants)}")
@@ -206,19 +209,19 @@ def _vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     name = request.spec.name if "spec" in fields else request.name if "name" in fields else ""
     found = state.vm(name) if name else None
     if found is None and isinstance(request, r.ApplyVmRequest) and request.new_name:
-        found = state.vm(request.new_name)  # it has its new name already
+        found = state.vm(request.new_name)  # already renamed
     return "vm", name if found is None else found.name, found
 
 
 def _source(state: ClusterState, request: Any) -> VmRecord | None:
-    """The VM that a new one is to be a copy of."""
+    """Return the source VM of a clone request."""
     if isinstance(request, r.CloneVmRequest):
         return state.vm(request.name)
     return state.vm(request.clone_of) if isinstance(request, r.ApplyVmRequest) else None
 
 
 def _attached(state: ClusterState, request: Any, record: Record | None) -> tuple[Resource, ...]:
-    """The volumes that a VM is to be given, of those that are there."""
+    """Return the existing volumes that the request newly attaches to a VM."""
     spec = getattr(request, "spec", None)
     if not isinstance(spec, VmSpec) or not spec.disks:
         return ()
@@ -230,31 +233,29 @@ def _attached(state: ClusterState, request: Any, record: Record | None) -> tuple
 
 
 def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
-    """The images that a VM is to be made of, or to have in its drive, and does not have yet."""
+    """Return the images that the request newly uses as a VM's base image or in a CD-ROM drive."""
     spec = getattr(call.request, "spec", None)
     if call.method.service != "VmService" or not isinstance(spec, VmSpec):
         return ()
     _, _, record = _vm(state, call.request)
     source = _source(state, call.request)
-    there = record or source
+    existing = record or source
     asked = getattr(call.request, "tenant", "")
-    tenant = asked or (home(call.principal) if there is None else there.owner)
-    has: set[str] = set()
+    tenant = asked or (home(call.principal) if existing is None else existing.owner)
+    in_use: set[str] = set()
     if isinstance(record, VmRecord):
-        has = {record.image, record.spec.cdrom, record.spec.drivers}
+        in_use = {record.image, record.spec.cdrom, record.spec.drivers}
     found = []
     for reference in filter(None, (spec.image, spec.cdrom, spec.drivers)):
-        with suppress(BlixardError):  # whoever decides says what is wrong with it
+        with suppress(BlixardError):  # the handler reports an invalid reference
             image = find_image(state, reference, "spec", tenant)
-            if image.key not in has:
+            if image.key not in in_use:
                 found.append(of(image))
     return tuple(found)
 
 
 def named(call: Call, state: ClusterState) -> dict[str, Record]:
-    """Whatever a call names and the state has, by where the call names it; `THING` is what it is
-    about.
-    """
+    """Return the existing records that a call names, by request field. `THING` is the subject."""
     find = _FINDERS.get(call.method.service)
     if find is None:
         return {}
@@ -263,25 +264,25 @@ def named(call: Call, state: ClusterState) -> dict[str, Record]:
         found["clone_of"] = _source(state, call.request)
         spec = getattr(call.request, "spec", None)
         if isinstance(spec, VmSpec):
-            found |= {f"disk {one.volume}": state.volumes.get(one.volume) for one in spec.disks}
+            found |= {f"disk {disk.volume}": state.volumes.get(disk.volume) for disk in spec.disks}
             for field in ("image", "cdrom", "drivers"):
-                with suppress(BlixardError):  # it has none of that name
+                with suppress(BlixardError):  # no such image
                     found[field] = find_image(state, getattr(spec, field), "spec", "")
     return {part: record for part, record in found.items() if record is not None}
 
 
 def key_of(record: Record) -> str:
-    """The name that people know a record by."""
+    """Return the user-visible name of a record."""
     return record.key if isinstance(record, ImageRecord) else record.name
 
 
 def uses_own_key(request: Any) -> bool:
-    """Whether a node is to fetch what its own SSH key opens, which callers may have no right to."""
+    """Return whether the fetch uses the node's SSH key, which may open more than the caller may."""
     return isinstance(request, r.FetchVmImageRequest) and request.url.lower().startswith("sftp:")
 
 
 def _operation(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
-    """An operation is about its VM."""
+    """Return the VM of an operation, which is the resource to authorize."""
     found = state.operations.get(getattr(request, "id", ""))
     return ("vm", "", None) if found is None else ("vm", found.name, state.vms.get(found.vm))
 

@@ -1,7 +1,8 @@
-"""What a change does, in the words of the API's methods, whichever of them was called. Pure.
+"""Translates a command into the API methods that have the same effect, for authorization.
 
-A policy speaks of methods. ApplyVm deletes a VM just as DeleteVm does, so a change is judged by
-what is in its command. A command that more than one method can bring about needs a row here.
+Policies refer to methods, but ApplyVm can delete a VM just as DeleteVm does. A change is therefore
+authorized by the content of its command, whichever method was called. Every command that more than
+one method can produce needs an entry in `_ROWS`. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -34,11 +35,11 @@ from blixard.state.handover import images_with
 from blixard.state.schedules import covered
 
 SEE_IMAGE = "VmImageService/GetVmImage"
-"""The right to it is what it takes to make a VM of an image, or to have its bytes otherwise."""
+"""The method that a caller must be allowed in order to create a VM from an image or read it."""
 UPLOAD = "VmImageService/UploadVmImage"
 TAKE_BACKUP, DELETE_BACKUPS = "VmService/BackupVm", "VmService/DeleteVmBackups"
 NEW_VM = "VmService/CreateVm"
-"""Who is forbidden it gets no new VM by any other way: no clone, no import, no domain adopted."""
+"""Forbidding this method also forbids creating a VM by cloning, importing or adopting."""
 
 STANDS_FOR: Mapping[str, tuple[str, ...]] = {
     "VmService/ApplyVm": (
@@ -54,15 +55,18 @@ STANDS_FOR: Mapping[str, tuple[str, ...]] = {
         for name in ("Upload", "Delete", "Pin", "Prefetch", "Replicate")
     ),
 }
-"""The methods that bring a thing to a declared state, and those that do the same step by step: who
-has the right to what is to be done may have it declared.
+"""Maps each declarative method to its imperative equivalents.
+
+A caller that may make a change with the imperative methods may also make it declaratively.
 """
 
 
 class Action(NamedTuple):
-    """A method that does the same to a resource. `implied`: it comes with another one that is
-    permitted, as the start of a VM with its creation, and is refused only where it is forbidden.
-    `needed`: it takes a permit of its own, also where the method that was called has one.
+    """One effect of a command, expressed as a method on a resource.
+
+    An `implied` action accompanies another permitted action, as starting a VM accompanies creating
+    it, and is denied only if a policy forbids it. A `needed` action requires its own permit, even
+    if the called method is permitted.
     """
 
     method: str
@@ -72,16 +76,16 @@ class Action(NamedTuple):
 
 
 def actions(state: ClusterState, body: c.Body, called: str) -> tuple[Action, ...]:
-    """What a command does; none for one that `called` alone can bring about.
+    """Return the actions of a command; empty if only the method `called` can produce it.
 
-    :param state: as the caller sees it, before the command.
+    :param state: the state before the command, scoped to the caller's tenants.
     """
     row = _ROWS.get(type(body))
     return () if row is None else tuple(row(state, body, called))
 
 
 def of_image(state: ClusterState, key: str, tenant: str) -> Resource:
-    """An image that something of `tenant` is made of, which may be gone, or not for the caller."""
+    """Return an image's policy resource, attributed to `tenant` if it is deleted or hidden."""
     image = state.images.get(key)
     return Resource(kind="image", name=key, tenant=tenant) if image is None else of(image)
 
@@ -99,14 +103,14 @@ def _create_vm(state: ClusterState, body: c.CreateVm, called: str) -> Iterator[A
 
 def _import_vm(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:
     yield from _new_vm(state, body.vm, called)
-    if (old := restores.replaced(state, body)) is not None:  # all that it holds is lost
+    if (old := restores.replaced(state, body)) is not None:  # the old VM's data is lost
         yield Action(called, of(old))
         if old.node != body.vm.node:
             yield from (Action("VmService/RecoverVm", of(vm), needed=True) for vm in (old, body.vm))
         yield from (
             Action(f"VmService/{way}Vm", of(old), implied=True) for way in ("Update", "Delete")
         )
-        for volume in filter(None, (state.volumes.get(one.name) for one in body.volumes)):
+        for volume in filter(None, (state.volumes.get(restored.name) for restored in body.volumes)):
             yield Action("VolumeService/DeleteVolume", of(volume), implied=True)
     if body.image.key not in state.images:
         ways = {"VmService/AdoptVm": "VmImageService/ShareVmImage"}
@@ -115,7 +119,7 @@ def _import_vm(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[A
 
 def _new_vm(state: ClusterState, vm: VmRecord, way: str) -> Iterator[Action]:
     yield Action(way, of(vm))
-    if way != NEW_VM:  # by whatever way it comes about, it is a new one
+    if way != NEW_VM:  # every way of creating a VM also counts as CreateVm
         yield Action(NEW_VM, of(vm), implied=True)
     if vm.power is Power.RUNNING:
         yield Action("VmService/StartVm", of(vm), implied=True)
@@ -136,12 +140,14 @@ def _change_vm(state: ClusterState, body: c.ChangeVm, called: str) -> Iterator[A
     yield from _disks(state, record.spec, body.spec, vm, update)
     if body.home is not UNSET:
         yield Action(update, vm)
-        if body.home:  # it will be moved there
-            there = replace(vm, node=body.home)
-            yield from (Action(way, there, implied=True) for way in ("VmService/MigrateVm", NEW_VM))
+        if body.home:  # the VM will be migrated to its new home node
+            on_target = replace(vm, node=body.home)
+            yield from (
+                Action(way, on_target, implied=True) for way in ("VmService/MigrateVm", NEW_VM)
+            )
     if body.new_name:
         named = replace(vm, name=body.new_name)
-        yield from (Action("VmService/RenameVm", one) for one in (vm, named))
+        yield from (Action("VmService/RenameVm", resource) for resource in (vm, named))
         yield Action(called, named, implied=True)
     if body.power is not None:
         yield from _power(record, body.power, body.action)
@@ -152,23 +158,23 @@ def _change_vm(state: ClusterState, body: c.ChangeVm, called: str) -> Iterator[A
 
 
 def _moved(state: ClusterState, old: VmRecord, new: VmRecord) -> Iterator[Action]:
-    """One tenant loses a VM as it is, another one gets it as it is to be; so with its things."""
+    """Yield a tenant transfer as deletions in the old tenant and creations in the new tenant."""
     for method, vm in (("VmService/UpdateVm", old), ("VmService/UpdateVm", new)):
         yield Action(method, of(vm))
     yield Action("VmService/DeleteVm", of(old), needed=True)
     yield Action(NEW_VM, of(new), needed=True)
-    things = [
+    transfers = [
         ("VolumeService/DeleteVolume", "VolumeService/CreateVolume", of(volume))
         for disk in new.spec.disks
         if (volume := state.volumes.get(disk.volume)) is not None
     ]
-    things += [
+    transfers += [
         ("VmImageService/DeleteVmImage", UPLOAD, of(image))
         for image in images_with(state, replace(old, spec=new.spec))
     ]
-    for loses, gets, thing in things:
-        yield Action(loses, thing, implied=True)
-        yield Action(gets, replace(thing, tenant=new.owner), implied=True)
+    for delete_method, create_method, resource in transfers:
+        yield Action(delete_method, resource, implied=True)
+        yield Action(create_method, replace(resource, tenant=new.owner), implied=True)
 
 
 def _power(record: VmRecord, power: Power, action: PowerAction | None) -> Iterator[Action]:
@@ -176,16 +182,16 @@ def _power(record: VmRecord, power: Power, action: PowerAction | None) -> Iterat
     if action is not None:
         yield Action(f"VmService/{action.value.capitalize()}Vm", vm)
     else:
-        word = {Power.RUNNING: "Start", Power.STOPPED: "Stop", Power.PAUSED: "Pause"}[power]
-        yield Action(f"VmService/{word}Vm", vm)
+        verb = {Power.RUNNING: "Start", Power.STOPPED: "Stop", Power.PAUSED: "Pause"}[power]
+        yield Action(f"VmService/{verb}Vm", vm)
     yield from _turned(vm, seen, power)
 
 
 def _turned(vm: Resource, seen: Power, power: Power) -> Iterator[Action]:
-    """What becomes of a guest's power, whatever the order is called."""
+    """Yield the change of power state that results, whichever method requested it."""
     if power is Power.RUNNING and seen is not Power.RUNNING:
-        word = "Start" if seen is Power.STOPPED else "Resume"
-        yield Action(f"VmService/{word}Vm", vm, implied=True)
+        verb = "Start" if seen is Power.STOPPED else "Resume"
+        yield Action(f"VmService/{verb}Vm", vm, implied=True)
     if power is Power.STOPPED and seen is not Power.STOPPED:
         yield Action("VmService/StopVm", vm, implied=True)
 
@@ -199,7 +205,7 @@ def _revert_vm(state: ClusterState, body: c.RevertVm, called: str) -> Iterator[A
 def _disks(
     state: ClusterState, old: VmSpec, new: VmSpec, vm: Resource, way: str
 ) -> Iterator[Action]:
-    """What becomes of volumes with a VM: made, given to it, taken from it, grown."""
+    """Yield the actions on a VM's volumes: create, attach, resize and detach."""
     had = {disk.volume for disk in old.disks}
     for disk in new.disks:
         volume = state.volumes.get(disk.volume)
@@ -233,9 +239,9 @@ def _place_image(state: ClusterState, body: c.PlaceImage, called: str) -> Iterat
 
 def _placed(image: Resource, old: Placing, new: Placing) -> Iterator[Action]:
     ways = {"pins": "Pin", "prefetch": "Prefetch", "replicas": "Replicate"}
-    for field, word in ways.items():
+    for field, verb in ways.items():
         if getattr(old, field) != getattr(new, field):
-            yield Action(f"VmImageService/{word}VmImage", image)
+            yield Action(f"VmImageService/{verb}VmImage", image)
 
 
 def _drop_image(state: ClusterState, body: c.DropImage, called: str) -> Iterator[Action]:
@@ -249,7 +255,7 @@ def _put_quota(state: ClusterState, body: c.PutQuota, called: str) -> Iterator[A
 
 
 def _put_schedule(state: ClusterState, body: PutSchedule, called: str) -> Iterator[Action]:
-    """What it will do with the VMs that it has by now; each backup is judged again."""
+    """Yield a schedule's actions on the VMs it covers now. Each backup is authorized again."""
     yield Action(called, replace(CLUSTER, name=body.spec.name, tenant=body.tenant))
     ways = (TAKE_BACKUP,) if body.spec.keep == Retention() else (TAKE_BACKUP, DELETE_BACKUPS)
     for vm in covered(state, ScheduleRecord(spec=body.spec, tenant=body.tenant)):
@@ -263,27 +269,27 @@ def _migrate(state: ClusterState, body: c.BeginMigration, called: str) -> Iterat
 
 
 def _goes(vm: VmRecord, target: str, *, restarts: bool) -> Iterator[Action]:
-    """A VM that comes to a node is there as if it had been created there."""
-    here, there = of(vm), replace(of(vm), node=target)
-    yield from (Action("VmService/MigrateVm", one) for one in (here, there))
-    yield Action("VmService/CreateVm", there, implied=True)
+    """Yield the actions of a migration, which also counts as creating the VM on the target."""
+    on_source, on_target = of(vm), replace(of(vm), node=target)
+    yield from (Action("VmService/MigrateVm", resource) for resource in (on_source, on_target))
+    yield Action("VmService/CreateVm", on_target, implied=True)
     if restarts:
-        yield Action("VmService/StopVm", here, implied=True)
-        yield Action("VmService/StartVm", there, implied=True)
+        yield Action("VmService/StopVm", on_source, implied=True)
+        yield Action("VmService/StartVm", on_target, implied=True)
 
 
 def _recover(state: ClusterState, body: RecoverVm, called: str) -> Iterator[Action]:
-    """As a VM that moves, it is there as if it had been created there."""
+    """Yield the actions of a failover, which also counts as creating the VM on the target."""
     vm = state.vms[body.uuid]
-    there = replace(of(vm), node=body.node)
-    yield from (Action("VmService/RecoverVm", one) for one in (of(vm), there))
-    yield Action(NEW_VM, there, implied=True)
+    on_target = replace(of(vm), node=body.node)
+    yield from (Action("VmService/RecoverVm", resource) for resource in (of(vm), on_target))
+    yield Action(NEW_VM, on_target, implied=True)
     if vm.power is not Power.STOPPED and body.stays_off is not True:
-        yield Action("VmService/StartVm", there, implied=True)
+        yield Action("VmService/StartVm", on_target, implied=True)
 
 
 def _delete_old_disk(state: ClusterState, body: DeleteOldDisk, called: str) -> Iterator[Action]:
-    """The request has only an ID, but a forbid on the VM also protects the VM's old disks."""
+    """Yield the deletion as an action on the VM, so that a forbid also protects its old disks."""
     if (disk := state.old_disks.get(body.id)) is None:
         return
     vm = current_vm(state, disk.vm)
@@ -292,7 +298,7 @@ def _delete_old_disk(state: ClusterState, body: DeleteOldDisk, called: str) -> I
 
 
 def _begin_plan(state: ClusterState, body: c.BeginPlan, called: str) -> Iterator[Action]:
-    """Each VM's move is judged as if it were ordered by itself."""
+    """Yield the actions of each step, as if each migration had been requested separately."""
     for step in () if body.operation.plan is UNSET else body.operation.plan.steps:
         vm = state.vms[step.vm]
         if step.target:
@@ -319,7 +325,10 @@ def _volume(way: str) -> Callable[[ClusterState, Any, str], Iterator[Action]]:
 
 
 def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
-    """What no policy may forbid for a call on backups. The permit is checked on their VMs."""
+    """Yield the actions that no policy may forbid for a call on backups.
+
+    The permit is checked separately, on the backups' VMs.
+    """
     request = call.request
     for backup in call.backups or ():
         recorded = of_backup(backup)
@@ -339,7 +348,7 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
 
 
 def images_given_out(state: ClusterState, request: Value) -> Iterable[Resource]:
-    """The images whose bytes a call that changes nothing hands to the caller."""
+    """Yield the images whose content a read-only call returns to the caller."""
     if isinstance(request, r.ExportVmImageRequest):
         yield of_image(state, f"{request.name}:{request.version}", "")
     if isinstance(request, r.ExportVmRequest) and (vm := state.vm(request.name)) is not None:

@@ -1,7 +1,7 @@
-"""Warnings in the replies of calls that bring a VM about: what its guest would stumble over.
+"""Adds warnings about likely guest misconfiguration to replies that create or change a VM.
 
-Nothing is refused for it: a guest need not read its texts by cloud-init, and two VMs with one
-address may never run at once.
+These problems are not errors: a guest may not use cloud-init to read its configuration, and two VMs
+with the same address may never run at the same time.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ADDRESSES_SHOWN = 5
 
 
 class Subject(NamedTuple):
-    """The VM that a call is about. `uuid` and `node` are empty where there is none yet."""
+    """The VM that a call refers to. `uuid` and `node` are empty if not yet known."""
 
     uuid: str
     node: str
@@ -36,7 +36,7 @@ class Subject(NamedTuple):
 def advised(
     handle: Callable[[Request, Any], Awaitable[Reply]],
 ) -> Callable[[Request, Any], Awaitable[Reply]]:
-    """The handler of a call with one reply, which then has warnings."""
+    """Wrap a unary handler so that its reply includes the warnings."""
 
     async def advising(ctx: Request, request: Any) -> Reply:
         reply = await handle(ctx, request)
@@ -45,8 +45,8 @@ def advised(
         found = await _warnings(ctx.core.state, request, reply.vm)
         if not found:
             return reply
-        told: tuple[str, ...] = reply.warnings + found
-        return replace(reply, warnings=told)
+        warnings: tuple[str, ...] = reply.warnings + found
+        return replace(reply, warnings=warnings)
 
     return advising
 
@@ -54,7 +54,7 @@ def advised(
 def advised_at_last(
     handle: Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]],
 ) -> Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]]:
-    """The handler of AdoptVm, whose last item then has warnings."""
+    """Wrap the AdoptVm handler so that its last item includes the warnings."""
 
     async def advising(
         ctx: Request, request: r.AdoptVmRequest
@@ -86,13 +86,13 @@ def _found(state: ClusterState, request: Any, spec: VmSpec, subject: Subject) ->
     if spec.user_data and "user_data" in given:
         found += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
     if spec.network_config and "network_config" in given:
-        found += [f"network_config, {one}" for one in network.problems(spec.network_config)]
+        found += [f"network_config, {problem}" for problem in network.problems(spec.network_config)]
     found += [
-        f"{one.listener} is open to all who reach the VM's host, where vm.forward_beyond_loopback "
+        f"{fwd.listener} is open to all who reach the VM's host, where vm.forward_beyond_loopback "
         "is true on that node: the guest alone guards it"
         for nic in (spec.nics if "nics" in given else ())
-        for one in nic.forwards or ()
-        if not one.is_local
+        for fwd in nic.forwards or ()
+        if not fwd.is_local
     ]
     return (*found, *_same_addresses(state, subject))
 
@@ -107,22 +107,24 @@ def _subject(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) -> 
 
 
 def _networks(nics: tuple[NicSpec, ...]) -> frozenset[str]:
-    """Those on which guests of several VMs meet."""
+    """Return the NICs' networks that can be shared with other VMs."""
     return frozenset(nic.network for nic in nics) - {USER_NETWORK}
 
 
 def _same_addresses(state: ClusterState, subject: Subject) -> Iterator[str]:
-    """Static addresses that another VM gives itself too, on a network that both are on."""
-    mine = network.static_addresses(subject.network_config) if subject.networks else frozenset()
-    for other in state.vms_sorted() if mine else ():
+    """Yield a warning for each VM that uses the same static address on a shared network."""
+    addresses = (
+        network.static_addresses(subject.network_config) if subject.networks else frozenset()
+    )
+    for other in state.vms_sorted() if addresses else ():
         common = subject.networks & _networks(other.spec.nics)
         if other.node != subject.node:
-            common -= {NAT_NETWORK}  # each node has its own
+            common -= {NAT_NETWORK}  # each node has a separate NAT network
         if other.uuid == subject.uuid or not common:
             continue
-        if both := sorted(mine & network.static_addresses(other.spec.network_config)):
+        if duplicates := sorted(addresses & network.static_addresses(other.spec.network_config)):
             yield (
-                f"network_config: {', '.join(both[:ADDRESSES_SHOWN])} is the address of VM "
+                f"network_config: {', '.join(duplicates[:ADDRESSES_SHOWN])} is the address of VM "
                 f"{other.name} too, on network {min(common)}: give this VM another one, or the two "
                 "disturb each other"
             )

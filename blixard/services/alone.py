@@ -1,4 +1,4 @@
-"""NodeService/StartVmAlone: a VM starts on its node while no majority is there to decide it."""
+"""Implements NodeService/StartVmAlone, which starts a VM on its node without quorum."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from blixard.services.audit import record_alone
 from blixard.services.core import Core, Request
 
 ANSWER_SECONDS = 5.0
-"""How long a majority is given to answer. While one does, it decides."""
+"""How long to wait for a quorum. If the cluster has quorum, the call is rejected."""
 
 
 async def start_vm_alone(ctx: Request, request: r.StartVmAloneRequest) -> r.VmReply:
-    """Start the VM here. Who asks knows that another copy of it may run elsewhere."""
+    """Start the VM on this node. The caller accepts the risk of a split brain."""
     core = ctx.core
     vm = core.vm(request.name)
     if why := _why_not(core, vm):
@@ -34,8 +34,10 @@ async def start_vm_alone(ctx: Request, request: r.StartVmAloneRequest) -> r.VmRe
     record_alone(core, ctx.call, vm)
     await in_thread(core.audit.flush)
     now = datetime.fromtimestamp(core.now_ms() / 1000, UTC)
-    who = ctx.call.principal.describe()
-    await core.start_alone(vm, f"started without the cluster by {who} at {now:%Y-%m-%d %H:%M:%S}Z")
+    caller = ctx.call.principal.describe()
+    await core.start_alone(
+        vm, f"started without the cluster by {caller} at {now:%Y-%m-%d %H:%M:%S}Z"
+    )
     return r.VmReply(vm=views.vm(vm, core.state))
 
 
@@ -50,7 +52,7 @@ def _why_not(core: Core, vm: VmRecord) -> str:
 
 
 async def _decides(core: Core) -> bool:
-    """Whether a majority answers."""
+    """Return whether the cluster has quorum."""
     try:
         async with asyncio.timeout(ANSWER_SECONDS):
             await core.consensus.read_index()

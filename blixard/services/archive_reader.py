@@ -1,4 +1,4 @@
-"""Reading a VM archive as it arrives: in order, in bounded memory, and nothing that is not due."""
+"""Reads a VM archive as a stream, in bounded memory, and rejects unexpected content."""
 
 from __future__ import annotations
 
@@ -30,10 +30,12 @@ FILLING_MAX = 4 << 20
 
 
 class ArchiveReader:
-    """The parts of an archive: `head`, then `disk`, then `end`, once each and in this order. One
-    of another hypervisor is read by `member`, then `whole` or `content`, and at last `drain`.
+    """A sequential reader for tar archives.
 
-    Every method raises INVALID_ARGUMENT for what does not belong there.
+    For a Blixard archive, call `head`, `disk` and `end`, once each and in this order. For another
+    hypervisor's archive, call `member` and then `whole` or `content` per file, and finally `drain`.
+
+    Every method raises INVALID_ARGUMENT for unexpected content.
     """
 
     def __init__(self, body: AsyncIterator[bytes]) -> None:
@@ -47,7 +49,7 @@ class ArchiveReader:
         self.disk_sha256 = ""
 
     async def head(self) -> Manifest:
-        """What the archive says of itself; afterwards the attributes tell of the disk."""
+        """Read and return the manifest, and set the `disk_*` attributes."""
         sums = read_sums(await self._small(SUMS, SUMS_MAX))
         data = await self._small(MANIFEST, MANIFEST_MAX)
         if hashlib.sha256(data).hexdigest() != sums[MANIFEST]:
@@ -60,24 +62,24 @@ class ArchiveReader:
         return manifest
 
     def disk(self) -> AsyncIterator[bytes]:
-        """The disk's bytes in order."""
+        """Yield the disk's bytes in order."""
         return self.content(self.disk_name, self.disk_bytes)
 
     async def peek(self, count: int) -> bytes:
-        """The next bytes, which stay to be read; fewer than `count` only at the body's end."""
+        """Return the next `count` bytes without consuming them; fewer only at the body's end."""
         while len(self._buffer) < count and (piece := await self._next()) is not None:
             self._buffer += piece
         return bytes(self._buffer[:count])
 
     async def unparsed(self) -> AsyncIterator[bytes]:
-        """All bytes that have not been read yet."""
+        """Yield all bytes that have not been consumed yet."""
         yield bytes(self._buffer)
         self._buffer.clear()
         while (piece := await self._next()) is not None:
             yield piece
 
     async def member(self) -> tuple[str, int] | None:
-        """The next file's name and size; None at the end. Directories and links are skipped."""
+        """Return the next file's name and size, or None at the end. Skips directories and links."""
         # Some exporters leave out the blocks of zeros that end an archive.
         while any(await self.peek(BLOCK_BYTES)):
             kind, name, size = self._headers.parse(await self._take(BLOCK_BYTES, "a header"))
@@ -91,7 +93,7 @@ class ArchiveReader:
         return None
 
     async def content(self, name: str, size: int) -> AsyncIterator[bytes]:
-        """The bytes of the member whose header was read, in order."""
+        """Yield the bytes of the member whose header was just read."""
         left = size
         while left:
             if not self._buffer:
@@ -103,7 +105,7 @@ class ArchiveReader:
         await self._skip_padding(size)
 
     async def whole(self, name: str, size: int, limit: int) -> bytes:
-        """As `content`, of a member of at most `limit` bytes."""
+        """Return the complete content of a member, which may have at most `limit` bytes."""
         if size > limit:
             raise refused(f"has a {name} of {size} bytes: at most {limit}")
         data = await self._take(size, name)
@@ -111,7 +113,7 @@ class ArchiveReader:
         return data
 
     async def drain(self) -> None:
-        """Read the zeros with which programs fill an archive up."""
+        """Consume the padding that some programs append to an archive."""
         extra = 0
         while (piece := await self._next()) is not None:
             extra += len(piece)
@@ -119,7 +121,7 @@ class ArchiveReader:
                 raise refused("goes on after its end")
 
     async def end(self) -> None:
-        """Nothing but the end may follow the disk."""
+        """Check that only the end-of-archive marker follows the disk."""
         if await self._take(len(END), "its end") != END:
             raise refused(f"holds more than {SUMS}, {MANIFEST} and {self.disk_name}")
         extra = bytes(self._buffer)
@@ -131,7 +133,7 @@ class ArchiveReader:
             raise refused("goes on after its end")
 
     async def _next(self) -> bytes | None:
-        """The body's next piece; None at its end, after which the transport is not asked again."""
+        """Return the next part of the body, or None at its end. Never reads past the end."""
         piece = None if self._ended else await anext(self._body, None)
         self._ended = piece is None
         self._done += len(piece or b"")
@@ -158,6 +160,6 @@ class ArchiveReader:
         return taken
 
     async def _more(self, count: int, name: str) -> None:
-        """Have at least `count` bytes at hand."""
+        """Buffer at least `count` bytes."""
         if len(self._buffer) < count and len(await self.peek(count)) < count:
             raise refused(f"is cut: it ends after {self._done} bytes, in {name}")

@@ -1,7 +1,7 @@
-"""Keeps the image store and the image records together: bytes without a record are removed.
+"""Removes image files that no image record refers to.
 
-Bytes arrive first and are recorded afterwards. In between nobody may take them for leftovers,
-not even the clean-up of another import of the same content.
+An import stores the file first and commits the record afterwards. In between, the file must not be
+treated as an orphan, not even by the cleanup of another import of the same content.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ _log = structlog.get_logger(__name__)
 
 
 class Arrivals:
-    """Imports under way on one node, and the clean-up after them.
+    """Tracks the imports in progress on this node, and sweeps orphans once none is running.
 
-    :param needed: blocking; the images without a record that stay all the same.
+    :param needed: returns the images to keep although they have no record. Blocking.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class Arrivals:
 
     @asynccontextmanager
     async def importing(self) -> AsyncIterator[None]:
-        """While bytes arrive and until they are recorded; what then has no record is removed."""
+        """Enclose an import until its record is committed. Sweeps orphans if the import fails."""
         async with self._sweeping:
             self._under_way += 1
         recorded = False
@@ -55,12 +55,12 @@ class Arrivals:
             await self._sweep_if_doubtful()
 
     async def forgotten(self) -> None:
-        """A record was dropped: remove its bytes, if no other names them."""
+        """Sweep after a record was deleted, removing its file unless another record uses it."""
         self._doubtful = True
         await self._sweep_if_doubtful()
 
     async def follow(self, watch: Watch) -> None:
-        """Remove the bytes of images that are deleted by a call on another node."""
+        """Watch the state and remove the files of images that were deleted on any node."""
         images = self._state().images
         async for _ in watch(lambda: (self._state().images,)):
             before, images = images, self._state().images
@@ -68,7 +68,7 @@ class Arrivals:
                 await self.forgotten()
 
     async def sweep(self) -> None:
-        """Remove what no record names, unless an import is under way; its end will do it then.
+        """Remove files that have no record. Does nothing while an import is running.
 
         :raises BlixardError: INTERNAL when the store cannot be listed.
         """
@@ -98,11 +98,11 @@ class Arrivals:
     async def _remove(self, sha256: str) -> None:
         try:
             async with self._images.claim(sha256) as remove:
-                # Again, now that nobody can say any more that it is here.
+                # Check again: while the claim is held, no new record can rely on this file.
                 if self._state().image_by_content(sha256) is None:
                     await remove()
         except BlixardError as error:
-            self._doubtful = True  # held: the next clean-up takes it
+            self._doubtful = True  # the file is in use; the next sweep removes it
             _log.warning("cannot remove an image yet", sha256=sha256, error=str(error))
         else:
             _log.info("removed an image that no record names", sha256=sha256)

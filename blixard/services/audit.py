@@ -1,4 +1,4 @@
-"""AuditService, and what becomes of a call that is denied."""
+"""Implements AuditService, and records denied calls in the audit log."""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ class AuditService:
     async def list_audit_events(
         self, ctx: Request, request: r.ListAuditEventsRequest
     ) -> AsyncIterator[r.ListAuditEventsReply]:
-        """The records that match every filter, by time.
+        """Stream the audit events that match every filter, in time order.
 
-        Another member wants what this one denied: it has the changes itself.
+        For a forwarded call, send only this node's denials: every node records the changes itself.
         """
         audit, tenants = ctx.core.audit, ctx.call.principal.tenants
         await in_thread(lambda: _reading(audit.flush_all))
@@ -72,15 +72,15 @@ class AuditService:
                     yield r.ListAuditEventsReply(event=event)
 
     async def verify_audit(self, ctx: Request, request: r.VerifyAuditRequest) -> r.VerifyAuditReply:
-        """Read both chains and name the first broken record of each."""
+        """Verify both hash chains and report the first broken record of each."""
         chains = await in_thread(lambda: _reading(ctx.core.audit.verify))
         return r.VerifyAuditReply(whole=not any(chain.problem for chain in chains), chains=chains)
 
 
 def _seen(audit: Trail, tenants: tuple[str, ...], from_index: int) -> Iterator[AuditEvent]:
-    """The records as the caller sees them. Blocking."""
+    """Return the events that the caller may see. Blocking."""
     events = audit.changes_from(from_index) if from_index else audit.read()
-    return (one for event in events if (one := shown(event, tenants)) is not None)
+    return (visible for event in events if (visible := shown(event, tenants)) is not None)
 
 
 def _batch(events: Iterator[AuditEvent]) -> list[AuditEvent]:
@@ -101,8 +101,10 @@ def _reading(step: Callable[[], T]) -> T:
 
 
 def record_denied(core: Core, call: Call, error: BlixardError) -> None:
-    """A caller lacked the right to a method that changes something, asked for another tenant's
-    things, or was denied a read of an existing resource in a cluster with policies.
+    """Record a denied call in the audit log.
+
+    A denied change is always recorded. A denied read is recorded if it names another tenant, if it
+    concerns backups, or if it concerns an existing resource in a cluster with policies.
     """
     found = resolved(call, core.state)
     resource = _resource(call) if found is None else f"{found.kind}/{found.name}"
@@ -116,15 +118,15 @@ def record_denied(core: Core, call: Call, error: BlixardError) -> None:
 
 
 def record_alone(core: Core, call: Call, vm: VmRecord) -> None:
-    """A VM is about to start here without the cluster, whose log hears of it later."""
+    """Record locally that a VM starts without quorum. The replicated log is updated later."""
     event = _denied(core, call, f"vm/{vm.name}", vm.owner, Code.UNAVAILABLE)
     core.audit.denied(replace(event, fields=("started alone",), code="ok"))
 
 
 def record_hidden(core: Core, call: Call, seen: ClusterState) -> None:
-    """A caller wants something of which it is told that it is not there.
+    """Record attempts to access other tenants' resources, which the caller sees as not found.
 
-    :param seen: the state as the caller sees it.
+    :param seen: the state, scoped to the caller's tenants.
     """
     if not call.principal.tenants or (call.asked and call.method.where is Where.EVERY):
         return
@@ -135,8 +137,13 @@ def record_hidden(core: Core, call: Call, seen: ClusterState) -> None:
     if reads and THING in named(call, seen):
         return
     visible = {*call.principal.tenants, SHARED}
-    others = {k: one for k, one in named(call, core.state).items() if one.owner not in visible}
-    known = named(call, seen) if others else {}  # an image without a version may be a visible one
+    others = {
+        where: found
+        for where, found in named(call, core.state).items()
+        if found.owner not in visible
+    }
+    # An image name without a version may also resolve to an image that the caller can see.
+    known = named(call, seen) if others else {}
     for part, record in others.items():
         if part not in known:
             about = f"{_KINDS[type(record)]}/{key_of(record)}"
@@ -144,7 +151,7 @@ def record_hidden(core: Core, call: Call, seen: ClusterState) -> None:
 
 
 def _other_tenant(call: Call) -> str:
-    """The tenant that a call names and its caller may not act for; '' where there is none."""
+    """Return the tenant that a call names if it is outside the caller's scope, otherwise ''."""
     asked, own = str(getattr(call.request, "tenant", "")), call.principal.tenants
     return asked if own and asked not in {"", SHARED, *own} and _SAFE.fullmatch(asked) else ""
 
@@ -164,9 +171,9 @@ def _denied(core: Core, call: Call, resource: str, tenant: str, code: Code) -> A
 
 
 def record_unauthenticated(core: Core, wire: str, key: str, code: str) -> None:
-    """A finished call, of which only one matters: unknown who, and it would change something.
+    """Record a finished call if it failed authentication and its method would change something.
 
-    Nothing that such a caller sends is taken over.
+    No data from such a caller is written to the log.
     """
     method = BY_KEY.get(key)
     if code != Code.UNAUTHENTICATED.value or method is None or method.effect is Effect.READ:
@@ -183,7 +190,7 @@ def record_unauthenticated(core: Core, wire: str, key: str, code: str) -> None:
 
 
 def _resource(call: Call) -> str:
-    """What the call was about, as far as its unchecked names can be names at all."""
+    """Return the call's resource, including its unvalidated name only if that is safe to log."""
     kind = _NAMES.get(call.method.service, "")
     spec = getattr(call.request, "spec", call.request)
     fields = ("tenant",) if kind == "quota" else ("name", "vm_name", "id")

@@ -1,4 +1,4 @@
-"""One audit log of a whole cluster: what each node denied is known to that node alone."""
+"""Merges the audit logs of all nodes, because each node records only its own denials."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from blixard.model.errors import BlixardError, Code
 from blixard.services.audit_search import matches
 
 UNREAD = "unread"
-"""The method of a record that stands for those of a node that did not answer."""
+"""The method name of the placeholder event for a node that did not respond."""
 
 ANSWER_SECONDS = 30.0
-"""How long one record of another node is waited for: it may read gigabytes to find it."""
+"""How long to wait for another node's next event. Finding it may require reading gigabytes."""
 
 Items = AsyncGenerator[Value, None]
 
@@ -30,9 +30,9 @@ async def gathered(
     silent: Iterable[str],
     now_ms: int,
 ) -> Items:
-    """This node's records and what the others denied, by time; last, who could not be asked.
+    """Yield local events and remote denials in time order, then a placeholder per failed node.
 
-    :param silent: nodes that are known not to answer.
+    :param silent: the nodes that are already known to be unreachable.
     """
 
     def missing(node: str, code: Code) -> AuditEvent:
@@ -45,7 +45,7 @@ async def gathered(
             while True:
                 async with asyncio.timeout(ANSWER_SECONDS):
                     event = await _next(items)
-                # A member of an older version knows of no filter but two, and says all it has.
+                # Older versions apply only two filters and also send changes, so filter here.
                 if event is None or (event.chain == DENIED and matches(event, request)):
                     return event
         except (BlixardError, TimeoutError) as error:
@@ -58,7 +58,7 @@ async def gathered(
             await stack.enter_async_context(aclosing(items))
         steps: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next, own)]
         steps += [partial(theirs, node, items) for node, items in others.items()]
-        # Its own first: that may fail, and the others must not be under way then.
+        # Read the local log first, so that no remote read is left running if that fails.
         first = [await steps[0](), *await asyncio.gather(*(step() for step in steps[1:]))]
         heap = [(event.at_ms, number, event) for number, event in enumerate(first) if event]
         heapify(heap)

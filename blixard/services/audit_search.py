@@ -1,4 +1,4 @@
-"""Which records of the audit log a request is about. Pure."""
+"""Filters audit events by a request's criteria and the caller's tenants. Does no I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.model.errors import Code
 from blixard.schema.methods import METHODS
 
 REFUSED = "refused"
-"""The result that stands for every one but ``ok``."""
+"""The result filter that matches every result except ``ok``."""
 
 METHODS_KNOWN = frozenset(
     {
@@ -23,7 +23,7 @@ METHODS_KNOWN = frozenset(
         *("lost", "unread"),
     }
 )
-"""What a record's method can be asked for by; daemons have the names of commands."""
+"""The valid values of the method filter. Events caused by daemons use the command's name."""
 RESULTS = frozenset({"ok", REFUSED, "unknown", *(code.value for code in Code)})
 
 _VM = "vm/"
@@ -32,12 +32,12 @@ _TENANT = "tenant="
 
 
 def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
-    """Whether a record passes every filter but `vm`, which takes the records before it too."""
-    until, who, method = request.until_ms, request.principal, request.method
+    """Return whether an event passes every filter except `vm`, which `OneVm` applies."""
+    until, principal, method = request.until_ms, request.principal, request.method
     return (
         event.at_ms >= request.since_ms
         and (not until or event.at_ms < until)
-        and (not who or who in _names(event.principal))
+        and (not principal or principal in _names(event.principal))
         and (not method or method in {event.method, event.method.rpartition("/")[2]})
         and (request.tenant in {"", event.tenant} or _TENANT + request.tenant in event.fields)
         and (
@@ -47,39 +47,39 @@ def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
 
 
 def shown(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | None:
-    """A record as those see it who act for some tenants alone (none: all); None where it is none of
-    theirs: it is when their thing, or a token for them alone, is concerned, or a VM comes to them.
+    """Return an event as a caller scoped to `tenants` (empty: all) sees it, or None if hidden.
 
-    They are not told who had that VM before, nor who gets one that leaves them.
+    An event is visible if it concerns a resource of these tenants, a token limited to them, or a VM
+    that is transferred to them. The other tenant of a transfer is redacted.
     """
     if not tenants:
         return event
-    named = {one.removeprefix(_TENANT) for one in event.fields if one.startswith(_TENANT)}
+    named = {field.removeprefix(_TENANT) for field in event.fields if field.startswith(_TENANT)}
     if event.tenant not in tenants and not (named and named <= set(tenants)):
         return None
-    known = {_TENANT + one for one in tenants}
+    known = {_TENANT + name for name in tenants}
     fields = (f if f in known or not f.startswith(_TENANT) else "tenant" for f in event.fields)
     tenant = event.tenant if event.tenant in tenants else ""
     return replace(event, tenant=tenant, fields=tuple(fields))
 
 
 def _names(principal: str) -> set[str]:
-    """How one may ask for a caller: ``token:ci (operator)``, ``token:ci`` or ``ci``."""
+    """Return the names that match a principal: ``token:ci (operator)``, ``token:ci``, ``ci``."""
     known = principal.rpartition(" (")[0] or principal
     return {principal, known, known.partition(":")[2]}
 
 
 def renames(events: Iterable[AuditEvent]) -> list[tuple[str, str]]:
-    """Each new name of a VM, with the one before it."""
+    """Return the old and the new name for each rename of a VM."""
     return [
         (event.resource.removeprefix(_VM), new) for event in events if (new := _new_name(event))
     ]
 
 
 class OneVm:
-    """The records of a VM, whatever its name was at the time; to be asked of each in order.
+    """Selects the events of a VM across renames. Call `has` for every event, in order.
 
-    :param known: all renames of the log.
+    :param known: all renames in the log.
     """
 
     def __init__(self, name: str, known: Sequence[tuple[str, str]]) -> None:
@@ -90,7 +90,7 @@ class OneVm:
                 self._now = {old, name, *(self._now - {new})}
 
     def has(self, event: AuditEvent) -> bool:
-        """Whether the next record is about it."""
+        """Return whether the next event concerns the VM."""
         name = event.resource.removeprefix(_VM)
         if name == event.resource or name not in self._now:
             return False
@@ -100,8 +100,8 @@ class OneVm:
 
 
 def _new_name(event: AuditEvent) -> str:
-    """The name that a VM got; '' where it got none."""
+    """Return the new name if the event renamed a VM, otherwise ''."""
     if event.code != "ok" or not event.resource.startswith(_VM):
         return ""
-    named = (one.removeprefix(_NAME) for one in event.fields if one.startswith(_NAME))
+    named = (field.removeprefix(_NAME) for field in event.fields if field.startswith(_NAME))
     return next(named, "")

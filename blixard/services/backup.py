@@ -1,4 +1,4 @@
-"""A copy of the replicated state, for the day on which every node is lost."""
+"""Implements BackupState, which exports the replicated state for disaster recovery."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PART_BYTES = 256 * 1024
 
 
 async def backup_state(ctx: Request, request: r.BackupStateRequest) -> AsyncIterator[r.BackupPart]:
-    """The file of the state as it is now, in pieces."""
+    """Stream a backup file of the current state."""
     content = memoryview(await in_thread(partial(pack, ctx.core.state)))
     for at in range(0, len(content), PART_BYTES):
         yield r.BackupPart(data=bytes(content[at : at + PART_BYTES]))

@@ -1,4 +1,4 @@
-"""Resolve the backups that a call names, then authorize the call on them.
+"""Resolves the backups that a call names, then authorizes the call on them.
 
 Backups are in a store and not in the replicated state, so the pipeline cannot resolve them when it
 admits a call. Every handler that touches backups must pass them through `authorized`.
@@ -52,7 +52,7 @@ async def resolve(ctx: Request, store: str, name: str, ids: Collection[str] = ()
 
 
 def about(ctx: Request, backups: Sequence[VmBackup]) -> Request:
-    """The call's context with its backups resolved. Each commit is authorized on them again."""
+    """Return the call's context with its backups set. Each commit is authorized on them again."""
     return replace(ctx, call=replace(ctx.call, backups=tuple(backups)))
 
 
@@ -72,7 +72,7 @@ def authorized(ctx: Request, backups: Sequence[VmBackup]) -> Request:
 
 
 def denials(ctx: Request, backups: Sequence[VmBackup]) -> dict[VmBackupKey, BlixardError]:
-    """Authorize the call on each backup; the errors of those denied, by `key_of`.
+    """Authorize the call on each backup, and return the denials, indexed by `key_of`.
 
     Backups that look the same to policies are authorized, and audited, once.
     """
@@ -86,12 +86,12 @@ def denials(ctx: Request, backups: Sequence[VmBackup]) -> dict[VmBackupKey, Blix
 
 
 def key_of(backup: VmBackup) -> VmBackupKey:
-    """Everything about a backup that authorization depends on."""
+    """Return the attributes of a backup that authorization depends on."""
     return backup.uuid, of_backup(backup)
 
 
 def with_unreadable(found: Found, store: str) -> list[VmBackup]:
-    """All backups found. Of an unreadable backup only what its file name says is filled in."""
+    """Return all backups found. An unreadable backup has only the fields from its file name."""
     unreadable = (
         VmBackup(id=label.id, name=label.name, uuid=label.uuid, store=store)
         for label in found.unreadable
@@ -100,7 +100,7 @@ def with_unreadable(found: Found, store: str) -> list[VmBackup]:
 
 
 def check_here(ctx: Request) -> None:
-    """:raises BlixardError: where the call names a node that it was not sent to."""
+    """Raise a BlixardError if the call names a node other than this node."""
     node = getattr(ctx.call.request, "node", "")
     if node in {"", ctx.core.node}:
         return
@@ -112,16 +112,16 @@ def check_here(ctx: Request) -> None:
 
 
 def no_backup(ctx: Request, store: str, name: str, id_: str, *, field: str) -> BlixardError:
-    """That a store does not have what is asked for."""
-    what = " ".join(filter(None, ("backup", id_, name and f"of {name}")))
+    """Return the error for a backup that is not in the store."""
+    subject = " ".join(filter(None, ("backup", id_, name and f"of {name}")))
     where = f"store {ctx.core.backups.named(store)} on {ctx.core.node}"
-    return BlixardError(Code.NOT_FOUND, f"there is no {what} in {where}", field=field)
+    return BlixardError(Code.NOT_FOUND, f"there is no {subject} in {where}", field=field)
 
 
 def needs_id(
     ctx: Request, name: str, vm: VmRecord | None, others: Sequence[VmBackup], *, field: str
 ) -> BlixardError:
-    """The error for a name that matches only backups of other VMs or of other clusters.
+    """Return the error for a name that matches only backups of other VMs or other clusters.
 
     :param vm: the VM that has the name now.
     """

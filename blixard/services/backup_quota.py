@@ -1,4 +1,4 @@
-"""Enforce and report the backup limits of tenants' quotas.
+"""Enforces and reports the backup limits of tenants' quotas.
 
 Usage is counted from the store itself. A ledger in the replicated state would miss the backups
 that earlier versions took, and would drift when a store is copied back or cleaned up by hand.
@@ -25,7 +25,7 @@ USAGE_SECONDS = 5.0
 """How long a quota query waits for the stores before it reports the usage as unknown."""
 
 Expiring = Callable[[Sequence[VmBackup]], Collection[str]]
-"""From the backups in a store, the IDs of those that are removed once the new one is taken."""
+"""Given a store's backups, returns the IDs that retention removes after the new backup."""
 
 _running: WeakKeyDictionary[Stores, list[VmBackup]] = WeakKeyDictionary()
 """The admitted backups that each node is still taking. The store does not list them yet."""
@@ -73,7 +73,7 @@ async def within_quota(
 
 
 async def usage(core: Core, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
-    """What tenants with a backup limit use, in the store of this node where they use the most.
+    """Return each limited tenant's usage: the maximum over this node's stores.
 
     The result is empty if a store does not answer in time.
     """
@@ -97,8 +97,10 @@ async def usage(core: Core, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
 
 
 def _amounts(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> BackupAmounts:
-    """A backup counts with the size of its disks. What it adds to the store would depend on which
-    other backups exist, those of other tenants included.
+    """Return a tenant's backup count and size.
+
+    A backup counts with the size of its disks. The space it adds to the store would depend on which
+    other backups exist, including those of other tenants.
     """
     sizes = [
         -(-backup.size_bytes // MIB)

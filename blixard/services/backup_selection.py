@@ -1,4 +1,4 @@
-"""Select and authorize the one backup that a restore reads."""
+"""Selects and authorizes the backup that a restore reads."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Selected(NamedTuple):
 async def select(
     ctx: Request, store: str, name: str, backup_id: str, *, overwrites: VmRecord | None = None
 ) -> Selected:
-    """The backup with that ID, or else the newest backup of the VM `name`.
+    """Return the backup with the given ID, or else the newest backup of the VM `name`.
 
     :param overwrites: the VM whose disks the restore replaces.
     :raises BlixardError: if there is no such backup, or the caller is not authorized for it.
@@ -55,9 +55,9 @@ async def select(
 
 
 async def read_manifest(visit: Visit, backup: VmBackup) -> Manifest:
-    """Read all of a selected backup's manifest.
+    """Read the complete manifest of a selected backup.
 
-    :raises Damaged: also if it differs from the one that the call was authorized for.
+    :raises Damaged: also if the backup has changed since the call was authorized.
     """
     found = await visit.run(lambda store: store.directory.manifest(label_of(backup)))
     if replace(found.backup, store=backup.store) != backup:
@@ -66,7 +66,7 @@ async def read_manifest(visit: Visit, backup: VmBackup) -> Manifest:
 
 
 def unusable(backup_id: str, name: str, why: str) -> BlixardError:
-    """The error for a backup that is damaged."""
+    """Return the error for a damaged backup."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"backup {backup_id} of {name} cannot be restored: {why}; 'blixard vm backup verify "
@@ -78,7 +78,7 @@ def unusable(backup_id: str, name: str, why: str) -> BlixardError:
 def _warnings(
     backup: VmBackup, candidates: Sequence[VmBackup], cluster_id: str, vm: VmRecord | None
 ) -> Iterator[str]:
-    """:param vm: the existing VM that the caller may expect the backup to be of."""
+    """Yield warnings about a surprising choice. `vm` is the VM the caller may expect to get."""
     if vm is not None and (backup.uuid, backup.cluster_id) != (vm.uuid, cluster_id):
         yield (
             f"backup {backup.id} was taken of {backup_choice.origin(backup, cluster_id)}, not of "

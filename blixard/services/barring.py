@@ -1,4 +1,4 @@
-"""The nodes that policies forbid to a caller."""
+"""Finds the nodes on which policies forbid a caller to create a VM."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from blixard.services.core import Request
 
 
 def barred_for_new(ctx: Request, spec: VmSpec) -> frozenset[str]:
-    """The nodes on which the caller may not make a VM."""
+    """Return the nodes on which the caller may not create this VM."""
     state = ctx.core.state
-    if not any("node" in one.text for one in state.policies.values()) or state.vm(spec.name):
+    if not any("node" in policy.text for policy in state.policies.values()) or state.vm(spec.name):
         return frozenset()
     vm = Resource(
         kind="vm", name=spec.name, tenant=ctx.owner_of_new(), labels=labels_of(spec.labels)

@@ -1,4 +1,4 @@
-"""What a wire hands to the dispatcher: one call, decoded, with who is calling."""
+"""Defines the interface between transports and services: a decoded call and its dispatcher."""
 
 from __future__ import annotations
 
@@ -14,16 +14,18 @@ from blixard.security.principal import Principal
 
 
 class Call(Struct, frozen=True, kw_only=True):
-    """One call. `deadline` is on the event loop's clock; None means none.
+    """A decoded call with its authenticated principal.
 
-    `caller` is the name that the caller gave itself, unchecked; the audit log keeps it.
-    `body` yields an upload's bytes in order and is None for the other kinds. `inputs` yields
-    what a BIDIRECTIONAL caller sends after `request`, items of the same type, and ends when the
-    caller has no more to say; it is None for the other kinds. `asked` is the node that was asked
-    and had this one carry the call out; empty where the caller asked this one. `address` is the
-    caller's IP address; empty on a Unix socket. `accepted` is told when a stream has been admitted,
-    perhaps more than once. `backups` are those that the request names, once the handler has
-    resolved them (services.backup_access).
+    - `caller`: the unverified name that the client gave itself, recorded in the audit log.
+    - `deadline`: a time on the event loop's clock, or None for no deadline.
+    - `body`: the bytes of an upload, in order; None for other kinds of call.
+    - `inputs`: the messages that a BIDIRECTIONAL caller sends after `request`, of the same type.
+      The iterator ends when the caller stops sending. None for other kinds of call.
+    - `asked`: the node that forwarded the call; empty if the client called this node directly.
+    - `address`: the client's IP address; empty on a Unix socket.
+    - `accepted`: called when a stream has been admitted, possibly more than once.
+    - `backups`: the backups that the request names, once the handler has resolved them (see
+      `blixard.services.backup_access`).
     """
 
     method: Method
@@ -42,13 +44,13 @@ class Call(Struct, frozen=True, kw_only=True):
 
 
 class Dispatcher(Protocol):
-    """What every wire binds to. Errors are BlixardError; anything else is a defect.
+    """The interface that every transport calls. Any exception other than BlixardError is a bug.
 
-    A wire authenticates (`authenticate`), decodes, dispatches and encodes; it decides nothing.
+    A transport only authenticates (`authenticate`), decodes, dispatches and encodes.
     """
 
     async def unary(self, call: Call) -> Value:
-        """Run a UNARY or UPLOAD call to its reply."""
+        """Run a UNARY or UPLOAD call and return its reply."""
         ...
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
@@ -56,47 +58,47 @@ class Dispatcher(Protocol):
         ...
 
     def unix_principal(self, uid: int | None) -> Principal:
-        """The principal of a caller on a Unix socket; `uid` is None where a wire cannot see it."""
+        """Return the principal of a Unix socket peer. `uid` is None if the transport lacks it."""
         ...
 
     def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
-        """The principal of an API token. To be asked once for each call.
+        """Return the principal of an API token. Call this once per call.
 
-        :param counted: whether the call counts against the caller's rate.
-        :raises BlixardError: UNAUTHENTICATED for one unknown, expired or revoked;
-            RESOURCE_EXHAUSTED for one that calls too often.
+        :param counted: whether the call counts against the caller's rate limit.
+        :raises BlixardError: UNAUTHENTICATED if the token is unknown, expired or revoked;
+            RESOURCE_EXHAUSTED if the caller exceeds its rate limit.
         """
         ...
 
     def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
-        """The principal of a certificate (DER) that TLS has verified; as `authenticate`.
+        """Return the principal of a certificate (DER) that TLS has verified; see `authenticate`.
 
         :raises BlixardError: as `authenticate`.
         """
         ...
 
     def ticket(self, principal: Principal, method_key: str, name: str) -> str:
-        """A ticket that stands for the caller's token, in one call of a method for one VM.
+        """Issue a ticket that replaces the caller's token for one call of a method on one VM.
 
         :raises BlixardError: FAILED_PRECONDITION for a caller without a token.
         """
         ...
 
     def redeem(self, ticket: str, method_key: str, name: str) -> Principal:
-        """The principal of a ticket that is shown for this call. Errors: as `authenticate`."""
+        """Return the principal of a ticket presented for this call. Raises as `authenticate`."""
         ...
 
     def observe(self, wire: str, method_key: str, code: str) -> None:
-        """A call ended with that code (transport.calls.Observer); what was denied is recorded."""
+        """Observe a call's result code and audit denials; a `blixard.transport.calls.Observer`."""
         ...
 
     def readiness(self) -> str:
-        """Why the daemon is not ready, or an empty string when it is."""
+        """Return the reason why the daemon is not ready, or '' if it is ready."""
         ...
 
     async def metrics_text(self, principal: Principal) -> bytes:
-        """The metrics in Prometheus text format.
+        """Return the metrics in Prometheus text format.
 
-        :raises BlixardError: PERMISSION_DENIED where the principal may not read them.
+        :raises BlixardError: PERMISSION_DENIED if the principal may not read metrics.
         """
         ...

@@ -1,4 +1,4 @@
-"""The certificates of members, each as that member has it."""
+"""Implements the methods that show and renew a node's certificate. They run on that node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from blixard.services.members import check_here
 async def get_member_certificate(
     ctx: Request, request: r.GetMemberCertificateRequest
 ) -> r.MemberCertificateReply:
-    """What this node shows."""
+    """Return the certificate that this node presents."""
     check_here(ctx.core, request.name)
     return described(ctx.core.certificates.held)
 
@@ -27,19 +27,19 @@ async def get_member_certificate(
 async def renew_member_certificate(
     ctx: Request, request: r.RenewMemberCertificateRequest
 ) -> r.MemberCertificateReply:
-    """Have this node show a new certificate."""
+    """Renew this node's certificate."""
     check_here(ctx.core, request.name)
     return described(await ctx.core.certificates.renew())
 
 
 def described(credentials: NodeCredentials) -> r.MemberCertificateReply:
-    """A node's certificates, without its key."""
+    """Return the API view of a node's certificate and its CA, without private keys."""
     own = x509.load_pem_x509_certificate(credentials.cert_pem)
     ca = x509.load_pem_x509_certificate(credentials.ca_cert_pem)
-    who, due = identity_of(own), renewal_time(own, ca)
+    identity, due = identity_of(own), renewal_time(own, ca)
     return r.MemberCertificateReply(
-        name=who.name,
-        id=who.number,
+        name=identity.name,
+        id=identity.number,
         certificate=_certificate(own),
         renews_at_ms=0 if due is None else _ms(due),
         ca=_certificate(ca),

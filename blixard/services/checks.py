@@ -1,6 +1,7 @@
-"""The validation stage: the syntax of each request, judged before anything is looked up.
+"""Validates the syntax of each request before anything is looked up in the state.
 
-Each field has its rule in :mod:`blixard.services.request_rules`; here are those over several.
+Rules for single fields are in :mod:`blixard.services.request_rules`. This module adds the rules
+that span several fields.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from blixard.services.request_rules import REQUESTS
 
 
 def check(request: Value) -> None:
-    """Judge a request by its type. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate a request by the rules for its type. :raises BlixardError: INVALID_ARGUMENT."""
     kind = type(request)
     check_fields(request, REQUESTS.get(kind, {}))
     if (together := _TOGETHER.get(kind)) is not None:

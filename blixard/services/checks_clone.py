@@ -1,4 +1,4 @@
-"""What requests that clone, import or adopt a VM have to agree in."""
+"""Validates combinations of fields in requests that clone, import or adopt a VM."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from blixard.scheduler.vms import given_fields
 
 
 def clone_vm(request: r.CloneVmRequest) -> None:
-    """:raises BlixardError: INVALID_ARGUMENT."""
+    """Validate a CloneVm request. :raises BlixardError: INVALID_ARGUMENT."""
     v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
     if request.spec.image:
         v.image_reference(request.spec.image)
 
 
 def import_changes(request: r.ImportVmRequest) -> dict[str, Any]:
-    """The fields of the specification that a caller gives, but for the name."""
+    """Return the spec fields that an import request overrides, other than the name."""
     names = ("vcpus", "memory_mib", "disk_mib", "hostname")
     return {name: getattr(request, name) for name in names if getattr(request, name)}
 
 
 def adopt_vm(request: r.AdoptVmRequest) -> None:
-    """:raises BlixardError: INVALID_ARGUMENT."""
+    """Validate an AdoptVm request. :raises BlixardError: INVALID_ARGUMENT."""
     if request.domain == request.spec.name:
         raise invalid(
             "spec.name",
@@ -39,7 +39,7 @@ def adopt_vm(request: r.AdoptVmRequest) -> None:
 
 
 def origin(request: r.ApplyVmRequest) -> None:
-    """What ApplyVm says of clones and names. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate the clone and rename fields of ApplyVm. :raises BlixardError: INVALID_ARGUMENT."""
     given = {"clone_of": request.clone_of, "new_name": request.new_name}
     for field, name in given.items():
         if name and request.state is DesiredState.ABSENT:

@@ -1,4 +1,4 @@
-"""The rules for fields of requests about policies and quotas."""
+"""Defines the validation rules for policy and quota requests."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from blixard.state.quotas import EVERY
 
 
 def _text(value: str, field: str) -> None:
-    """The length alone: what it says is for Cedar to judge."""
+    """Check only the length of a policy. Cedar validates the content."""
     size = len(value.encode())
     if size > POLICY_BYTES_MAX:
         raise invalid(field, f"{size} bytes are too many: at most {POLICY_BYTES_MAX}")
@@ -21,7 +21,7 @@ def _limit(value: int, field: str) -> None:
 
 
 def quota_of(tenant: Rule) -> Rule:
-    """A tenant, or every one that has no quota of its own."""
+    """Return a rule that accepts a tenant, or `EVERY` for the default quota."""
 
     def check(value: str, field: str) -> None:
         if value != EVERY:

@@ -1,4 +1,4 @@
-"""The syntax of what is said of images: notes for people, and where copies are to be."""
+"""Validates the metadata and the replica placement in image requests."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _KNOWN_SECRET = re.compile(
     r"\b(?:AKIA[0-9A-Z]{16}|gh[pousr]_\w{30,}|glpat-[\w-]{20,}|xox[abprs]-[\w-]{10,}"
     r"|eyJ[\w-]{10,}\.eyJ[\w-]{10,}\.[\w-]{10,})"
 )
-"""Keys of AWS, GitHub, GitLab and Slack, and JSON web tokens, by how they begin."""
+"""Matches AWS, GitHub, GitLab and Slack keys, and JSON web tokens, by their prefixes."""
 _URL_PASSWORD = re.compile(r"://[^/\s:@]*:[^/\s@]+@")
 
 
 def metadata(given: Mapping[str, str]) -> None:
-    """Whether these may be an image's metadata, which whoever sees the image reads.
+    """Validate image metadata, which every caller who can see the image can read.
 
-    :raises BlixardError: INVALID_ARGUMENT, also for what looks like a secret.
+    :raises BlixardError: INVALID_ARGUMENT, including for values that look like secrets.
     """
     v.string_map(given, "metadata", entries=METADATA_ENTRIES_MAX)
     size = sum(len(key.encode()) + len(value.encode()) for key, value in given.items())
@@ -44,15 +44,15 @@ def metadata(given: Mapping[str, str]) -> None:
 
 
 def selectors(value: tuple[str, ...], field: str) -> None:
-    """Nodes, by name, by label or all of them. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate node selectors: a name, a label or `*`. :raises BlixardError: INVALID_ARGUMENT."""
     if len(value) > SELECTORS_MAX:
         raise invalid(field, f"{len(value)} are too many: at most {SELECTORS_MAX}")
-    for one in value:
-        key, is_label, text = one.partition("=")
+    for selector in value:
+        key, is_label, text = selector.partition("=")
         if is_label:
             v.string_map({key: text}, field, entries=1)
-        elif one != "*":
-            v.vm_name(one, field)
+        elif selector != "*":
+            v.vm_name(selector, field)
 
 
 def count(maximum: int) -> Rule:
@@ -88,19 +88,19 @@ RULES = Rule(lambda value, field: check_fields(value, IMAGE_RULES, f"{field}."))
 
 
 def some_nodes(request: r.PrefetchVmImageRequest | r.PinVmImageRequest) -> None:
-    """An order names nodes; to take back all orders needs none."""
+    """Require at least one node selector, unless the request cancels or unpins."""
     every = request.unpin if isinstance(request, r.PinVmImageRequest) else request.cancel
     if not request.on and not every:
         raise invalid("on", "missing: a node's name, a label as KEY=VALUE, or * for all nodes")
 
 
 def transfers(request: r.ListImageTransfersRequest | r.WatchImageTransfersRequest) -> None:
-    """A version alone says nothing."""
+    """Reject a version without an image name."""
     if request.version and not request.name:
         raise invalid("name", "missing: a version is that of an image")
 
 
 def rules(request: r.SetImageRulesRequest) -> None:
-    """One copy at least."""
+    """Require at least one replica."""
     if "replicas" in request.update_mask and request.rules.replicas < 1:
         raise invalid("rules.replicas", f"{request.rules.replicas} is too small: at least 1")

@@ -1,4 +1,4 @@
-"""The rules for fields of requests by which hosts become members."""
+"""Defines the validation rules for requests to join a cluster."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _node_name(value: str, field: str) -> None:
 
 
 def certificate_request(value: str, field: str = "certificate_request") -> None:
-    """A PKCS #10 request, as far as its length."""
+    """Check only the length of a PKCS #10 request."""
     if len(value) > REQUEST_MAX:
         raise invalid(field, f"has {len(value)} characters: at most {REQUEST_MAX}")
 
@@ -27,12 +27,12 @@ def certificate_request(value: str, field: str = "certificate_request") -> None:
 def _addresses(value: tuple[str, ...], field: str) -> None:
     if not 1 <= len(value) <= ADDRESSES_MAX:
         raise invalid(field, f"name from 1 to {ADDRESSES_MAX} members, HOST:PORT")
-    for one in value:
-        address(one, field)
+    for member_address in value:
+        address(member_address, field)
 
 
 def address(value: str, field: str) -> None:
-    """``HOST:PORT`` that somebody else can connect to. :raises BlixardError: INVALID_ARGUMENT."""
+    """Require a ``HOST:PORT`` that peers can dial. :raises BlixardError: INVALID_ARGUMENT."""
     if not FORMS["address"].accepts(value):
         raise invalid(field, f"{v.shown(value)} is not {FORMS['address'].expected}")
 

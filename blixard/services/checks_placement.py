@@ -1,4 +1,4 @@
-"""The syntax of rules for how full nodes may be."""
+"""Validates the cluster's capacity and overcommit rules."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PLACEMENT_RULES = Rule(lambda value, field: check_fields(value, LIMITS, f"{field
 
 
 def placement_rules(request: r.SetPlacementRulesRequest) -> None:
-    """Guests can have something. :raises BlixardError: INVALID_ARGUMENT."""
+    """Reject limits of zero, which let no VM start. :raises BlixardError: INVALID_ARGUMENT."""
     for name in ("memory_per_mille", "cpus_per_mille"):
         if name in request.update_mask and getattr(request.rules, name) < 1:
             raise invalid(f"rules.{name}", "0 is too small: no VM could start; at least 1")

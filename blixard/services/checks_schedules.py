@@ -1,4 +1,4 @@
-"""The rules for requests about schedules of backups, and their spellings."""
+"""Validates, merges and normalizes backup schedule specs."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ MASK = Rule(_mask, {"items": {"type": "string", "enum": sorted(_MASKABLE)}})
 def merged(
     old: s.BackupScheduleSpec, given: s.BackupScheduleSpec, mask: Sequence[str]
 ) -> s.BackupScheduleSpec:
-    """A schedule with what the mask names of another. :raises BlixardError: if that is none."""
+    """Return `old` updated with the masked fields. :raises BlixardError: if that is invalid."""
     if not mask:
         return _checked(given)
     new = replace(old, name=given.name)
@@ -95,7 +95,7 @@ def merged(
 
 
 def _checked(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
-    """A schedule says in one way which VMs, and in one way when."""
+    """Require exactly one way to select VMs and one way to give times. Defaults to UTC."""
     ways = [name for name in _WHICH if getattr(spec, name)]
     if not ways:
         raise invalid("spec.vms", "missing: which VMs, by name, by labels, or all")
@@ -111,7 +111,7 @@ def _checked(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
 
 
 def as_kept(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
-    """The spec in its one spelling. Blocking. :raises BlixardError: INVALID_ARGUMENT."""
+    """Return the spec in canonical form. Blocking. :raises BlixardError: INVALID_ARGUMENT."""
     readers: Mapping[str, Callable[[Any], object]] = {
         "vms": lambda names: tuple(sorted(set(names))),
         "at": times_of_day.times,

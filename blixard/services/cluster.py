@@ -1,4 +1,4 @@
-"""ClusterService and NodeService."""
+"""Implements the cluster status, the health check and the node list."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.state.old_disks import counted
 
 
 class ClusterService:
-    """What the cluster is and how it is. `readiness` says why it does not serve, or ''."""
+    """The status handlers. `readiness` returns why the node is not ready, or ''."""
 
     def __init__(self, readiness: Callable[[], str]) -> None:
         self._readiness = readiness
@@ -23,7 +23,7 @@ class ClusterService:
     async def get_cluster_status(
         self, ctx: Request, request: r.GetClusterStatusRequest
     ) -> r.GetClusterStatusReply:
-        """Members and counts."""
+        """Return the leader, the nodes and resource counts."""
         core, state = ctx.core, ctx.core.state
         vms, old_disks = list(state.vms_seen()), counted(state)
         stores = () if ctx.call.principal.tenants else core.backups.health.values()
@@ -38,25 +38,25 @@ class ClusterService:
             images=len(state.images),
             ca_sha256=core.ca_sha256,
             old_disks=len(old_disks),
-            old_disk_bytes=sum(one.size_bytes for one in old_disks),
+            old_disk_bytes=sum(disk.size_bytes for disk in old_disks),
             split_brains=len(split_brains.unresolved(state)),
             damaged_backups=sum(len(health.damaged_backups) for health in stores),
         )
 
     async def health_check(self, ctx: Request, request: r.HealthCheckRequest) -> r.HealthCheckReply:
-        """Whether this node serves, and if not why."""
+        """Report whether this node is ready, with the reason if it is not."""
         reason = self._readiness()
         return r.HealthCheckReply(
             healthy=not reason, message=reason or "serving", now_ms=ctx.core.clocks.own_ms()
         )
 
     async def list_nodes(self, ctx: Request, request: r.ListNodesRequest) -> r.ListNodesReply:
-        """All nodes by name."""
+        """List all nodes, sorted by name."""
         return r.ListNodesReply(nodes=_nodes(ctx.core.state))
 
 
 def _leader(core: Core) -> str:
-    """The name of the member that leads, '' while nobody does."""
+    """Return the leader's name, or '' if there is no leader."""
     if core.membership is None:
         return core.consensus.members()[0]
     member = core.state.member_of(core.membership.standing().leader)

@@ -1,7 +1,7 @@
-"""VMs that are on their way to nodes by commands which are proposed and not applied yet.
+"""Tracks VM placements that are proposed but not yet applied.
 
-Many are created at a time, and each is decided on the newest state. If that were all, they would
-all go to the node that is the emptiest just then.
+Many VMs can be created concurrently, and each is placed using the newest applied state. Without
+this tracking, they would all go to the node that is least loaded at that moment.
 """
 
 from __future__ import annotations
@@ -28,18 +28,17 @@ _ANYWHERE = PlacementSpec()
 
 
 class Coming:
-    """Keeps what they will take of each node, and those that other VMs are apart from or together
-    with.
-    """
+    """Holds the pending load per node, and the pending VMs that have placement rules."""
 
     def __init__(self) -> None:
         self._loads: dict[str, Load] = {}
         self._placed: dict[str, VmRecord] = {}
 
     def decided(self, decide: Callable[[ClusterState], T], state: ClusterState) -> T:
-        """What is decided with regard to them.
+        """Run `decide` on a state that includes the pending placements.
 
-        A refusal may be due to one that is in the state by now, or never comes: then without them.
+        If that fails, decide again without them: the failure may be caused by a placement that is
+        already applied, and so counted twice, or that will be rejected.
         """
         if self._loads:
             with suppress(BlixardError):
@@ -47,7 +46,7 @@ class Coming:
         return decide(state)
 
     def _ahead(self, state: ClusterState) -> ClusterState:
-        """The state for who chooses a node: the VMs are not there, and what they take is."""
+        """Return the state with the load and affinity groups of pending VMs, but not the VMs."""
         placed = state.groups
         for vm in self._placed.values():
             placed = groups.moved(placed, None, vm, state.operations)
@@ -55,7 +54,7 @@ class Coming:
 
     @contextmanager
     def counted(self, state: ClusterState, body: c.Body) -> Iterator[None]:
-        """Count the VM that a command brings to a node, until it is applied or refused."""
+        """Count the VM that a command places on a node, until it is applied or rejected."""
         if (vm := _brought(state, body)) is None:
             yield
             return
@@ -86,7 +85,7 @@ class Coming:
 
 
 def _brought(state: ClusterState, body: c.Body) -> VmRecord | None:
-    """The VM that comes to a node by a command, as it will be there."""
+    """Return the VM that a command places on a node, with `node` set to that node."""
     match body:
         case c.CreateVm() | c.ImportVm():
             return body.vm

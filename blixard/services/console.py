@@ -1,4 +1,4 @@
-"""Reading the serial console's log: its tail, what follows, and a line in it."""
+"""Reads, follows and searches the serial console log of a VM."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from blixard.services.core import Core
 from blixard.services.departures import leaves, was_live
 
 QUIET_SECONDS = 0.2
-"""How long the last words of a guest may take to get into its log."""
+"""How long to wait for a guest's final output to reach its log."""
 
 
 class LineSearch:
-    """Looks for a text in a growing log, each byte read once. Blocking.
+    """Searches a growing log for a text, reading each byte once. Blocking.
 
-    :param text: one line or a part of it; must not be empty.
-    :param offset: with `inode`, as of :class:`LogReader`.
+    :param text: a line or part of a line; must not be empty.
+    :param offset: with `inode`, the start position; see :class:`LogReader`.
     """
 
     def __init__(self, log: Path, text: str, offset: int, inode: int = 0) -> None:
@@ -31,11 +31,11 @@ class LineSearch:
         self._carry = b""
 
     def close(self) -> None:
-        """Give back the log."""
+        """Close the log."""
         self._reader.close()
 
     def look(self) -> str:
-        """The first whole or growing line so far that contains the text, or ''."""
+        """Return the first line, possibly still incomplete, that contains the text, or ''."""
         while data := self._reader.read():
             self._carry += data
             if (at := self._carry.find(self._text)) >= 0:
@@ -50,12 +50,12 @@ class LineSearch:
 async def read_console(
     core: Core, uuid: str, request: r.ReadVmConsoleRequest
 ) -> AsyncIterator[r.ConsoleChunk]:
-    """Chunks of at most 64 KiB of the log, from where the request says.
+    """Stream the log from the requested position, in chunks of at most 64 KiB.
 
-    Following ends when the VM is removed, or moves: the last item says where to then. A VM that
-    never ran has an empty log.
+    Following ends when the VM is deleted or migrated. After a migration, the last item names the
+    new node. A VM that has never run has an empty log.
 
-    :raises BlixardError: RESOURCE_EXHAUSTED where the host has no watch left to follow with.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left for following.
     """
     log = core.console_log(uuid)
     if request.from_byte:
@@ -80,7 +80,7 @@ async def read_console(
             await asyncio.gather(leaving, return_exceptions=True)
         vm = core.state.vms.get(uuid)
         if vm is not None and vm.node != core.node:
-            # The log of a guest that was off goes on in the same file, any other's in a new one.
+            # An offline migration continues the same log file; a live migration starts a new file.
             next_byte = 1 if was_live(core, uuid) else reader.offset + 1
             yield r.ConsoleChunk(moved_to=vm.node, next_byte=next_byte)
     finally:
@@ -90,9 +90,9 @@ async def read_console(
 async def follow_log(
     reader: LogReader, directory: Path, until: asyncio.Future[None]
 ) -> AsyncGenerator[bytes, None]:
-    """What a log has and gets, until its directory is gone, or `until` is done and it is quiet.
+    """Follow a log until its directory is removed, or until `until` is done and output stops.
 
-    :raises BlixardError: RESOURCE_EXHAUSTED where the host has no watch left.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left.
     """
     async with AsyncExitStack() as stack:
         if (watch := await enter_watch(stack, directory)) is None:
@@ -110,9 +110,9 @@ async def follow_log(
 
 
 async def enter_watch(stack: AsyncExitStack, directory: Path) -> FileWatch | None:
-    """A watch of a VM's directory until the stack is left; None where the directory is gone.
+    """Watch a VM's directory until `stack` exits. Return None if the directory does not exist.
 
-    :raises BlixardError: RESOURCE_EXHAUSTED where the host has no watch left.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left.
     """
     try:
         return await stack.enter_async_context(FileWatch(directory))
@@ -128,7 +128,7 @@ async def enter_watch(stack: AsyncExitStack, directory: Path) -> FileWatch | Non
 
 
 async def _directory_made(core: Core, uuid: str) -> bool:
-    """Wait until the VM has a directory; False when the VM is gone or the node stops."""
+    """Wait until the VM has a directory. Return False if the VM is deleted or the node stops."""
     async for _ in core.consensus.watch():
         if await asyncio.to_thread(core.vm_directory(uuid).is_dir):
             return True

@@ -1,8 +1,8 @@
-"""A serial console's log as one stream of bytes, although it is kept in several files. Blocking.
+"""Reads a rotated serial console log as a single byte stream. All functions are blocking.
 
-Whoever writes it (libvirt's virtlogd, or logrotate) renames ``console.log`` to ``console.log.0``,
-that to ``console.log.1`` and so on, removes the oldest, and begins a new file. Where logrotate
-copies and truncates instead, what was not read at that moment is passed over.
+To rotate, virtlogd or logrotate renames ``console.log`` to ``console.log.0``, ``console.log.0`` to
+``console.log.1`` and so on, removes the oldest file and starts a new file. If logrotate copies and
+truncates instead, output that was unread at that moment is skipped.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ CHUNK_BYTES = 64 * 1024
 
 
 class LogReader:
-    """Reads a growing log piece by piece, through rotations. `close` it at the end.
+    """Reads a growing log incrementally, across rotations. Call `close` when done.
 
-    The file is kept open until its end is reached, so that its inode is nobody else's meanwhile;
-    not longer, since an open file keeps a removed directory from being reported as gone.
+    A file stays open until its end is reached, so that its inode cannot be reused meanwhile. It is
+    then closed, because an open file delays the notification that its directory was removed.
 
-    :param offset: where to begin, in bytes, in the file with the number `inode`.
-    :param inode: 0: in the newest file, or with offset 0 at the very beginning. One that is gone
-        was the oldest: what is left is read from its beginning.
+    :param offset: the byte offset at which to start, in the file with the number `inode`.
+    :param inode: 0 means the newest file, or the start of the whole log if `offset` is also 0. If
+        the file no longer exists, it was rotated out, and reading starts at the oldest file left.
     """
 
     def __init__(self, log: Path, offset: int = 0, inode: int = 0) -> None:
@@ -32,10 +32,10 @@ class LogReader:
         self._offset = offset
         self._inode = inode
         self._file: FileIO | None = None
-        self._turn = threading.Lock()  # a call that was given up may still be reading
+        self._turn = threading.Lock()  # the thread of a cancelled call may still be reading
 
     def read(self) -> bytes:
-        """The next 64 KiB at most; empty at the end, and where there is no log."""
+        """Return up to 64 KiB; empty at the end of the log or if there is no log."""
         with self._turn:
             if self._file is None:
                 self._file = self._first()
@@ -49,7 +49,7 @@ class LogReader:
                     self._offset, self._inode = (self._file.tell(), inode) if kept else (0, 0)
                     self._put_down()
                     return b""
-                # It has a successor: what it has now is all that it will have.
+                # The file has been rotated and cannot grow any more, so one last read suffices.
                 rest = _next(self._file)
                 if rest:
                     newer.close()
@@ -60,11 +60,11 @@ class LogReader:
 
     @property
     def offset(self) -> int:
-        """How much of its file was read when the end was reached last."""
+        """The offset in the current file at the time the end was last reached."""
         return self._offset
 
     def close(self) -> None:
-        """Give back the file. Harmless when repeated."""
+        """Close the file. Idempotent."""
         with self._turn:
             self._put_down()
 
@@ -86,7 +86,7 @@ class LogReader:
         return None
 
     def _newer(self, inode: int) -> FileIO | None:
-        """The file after the one with that number."""
+        """Open the file that follows the file with the given inode, if there is any."""
         while files := log_files(self._log):
             numbers = list(files)
             after = numbers.index(inode) + 1 if inode in files else 0
@@ -98,7 +98,7 @@ class LogReader:
 
 
 def log_files(log: Path) -> dict[int, Path]:
-    """The log's files by inode, the oldest first."""
+    """Return the log's files by inode, oldest first."""
     pattern = re.compile(re.escape(log.name) + r"\.([0-9]{1,4})")
     try:
         found = [pattern.fullmatch(path.name) for path in log.parent.iterdir()]
@@ -106,7 +106,7 @@ def log_files(log: Path) -> dict[int, Path]:
         return {}
     oldest = max((int(match[1]) for match in found if match is not None), default=-1)
     files: dict[int, Path] = {}
-    # From the newest on, as files are renamed: one that moves meanwhile is met again, not missed.
+    # Scan in the direction of rotation, so that a file renamed meanwhile is seen twice, not missed.
     for path in (log, *(log.with_name(f"{log.name}.{n}") for n in range(oldest + 2))):
         try:
             inode = path.stat().st_ino
@@ -118,13 +118,13 @@ def log_files(log: Path) -> dict[int, Path]:
 
 
 def tail_start(log: Path, tail_bytes: int) -> tuple[int, int]:
-    """Offset and inode where the last `tail_bytes` of the log begin; 0 stands for all of it."""
+    """Return the offset and inode of the log's last `tail_bytes`; 0 selects the entire log."""
     left = tail_bytes
     for inode, path in reversed(log_files(log).items()) if tail_bytes else ():
         try:
             size = path.stat().st_size
         except FileNotFoundError:
-            break  # the oldest, which was removed meanwhile
+            break  # the oldest file was removed meanwhile
         if size >= left:
             return size - left, inode
         left -= size
@@ -132,12 +132,12 @@ def tail_start(log: Path, tail_bytes: int) -> tuple[int, int]:
 
 
 def newest_start(log: Path, first_byte: int) -> tuple[int, int]:
-    """Offset and inode of a byte in the newest file, the first one being 1."""
+    """Return the offset and inode of a byte in the newest file. `first_byte` counts from 1."""
     return first_byte - 1, next(reversed(log_files(log)), 0)
 
 
 def _opened(path: Path, inode: int) -> FileIO | None:
-    """The file; None where another one has its name by now."""
+    """Open a file. Return None if the path no longer refers to that inode."""
     try:
         file = FileIO(path)
     except FileNotFoundError:
@@ -150,5 +150,5 @@ def _opened(path: Path, inode: int) -> FileIO | None:
 
 def _next(file: FileIO) -> bytes:
     if os.fstat(file.fileno()).st_size < file.tell():
-        file.seek(0)  # it was truncated
+        file.seek(0)  # the file was truncated
     return file.read(CHUNK_BYTES) or b""

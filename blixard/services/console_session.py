@@ -1,4 +1,4 @@
-"""Typing on a guest's serial console: one session a VM, each one logged with who had it."""
+"""Runs interactive serial console sessions: at most one per VM, each logged with its principal."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ OFF = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
 
 
 class _Session:
-    """One caller at one console."""
+    """A caller's session on a console."""
 
     def __init__(self, holder: str) -> None:
         self.holder = holder
@@ -35,14 +35,14 @@ class _Session:
         self.written_bytes = 0
 
     async def give_way(self, successor: str) -> None:
-        """End this session for another's sake."""
+        """End this session because `successor` takes over the console."""
         self.successor = successor
         if self.stream is not None:
             await self.stream.close()
 
 
 class Consoles:
-    """The open consoles of this node, by the VM's uuid."""
+    """The open console sessions of this node, by VM UUID."""
 
     def __init__(self) -> None:
         self._open: dict[str, _Session] = {}
@@ -50,12 +50,14 @@ class Consoles:
     async def converse(
         self, ctx: Request, request: r.ConsoleInput
     ) -> AsyncIterator[r.ConsoleChunk]:
-        """What the guest prints while the caller's items are typed; ends when the guest is off, or
-        moves: the last item says where to then.
+        """Stream the guest's output while forwarding the caller's input.
 
-        :raises BlixardError: FAILED_PRECONDITION where the VM is off, or somebody has the
-            console; CONFLICT where somebody else took it over; INVALID_ARGUMENT for a later item
-            that is more than data.
+        The stream ends when the guest powers off or migrates. After a migration, the last item
+        names the new node.
+
+        :raises BlixardError: FAILED_PRECONDITION if the VM is off or the console is in use;
+            CONFLICT if another caller takes it over; INVALID_ARGUMENT if a later input item sets
+            `name` or `force`.
         """
         record = ctx.core.vm(request.name)
         if record.state in OFF:
@@ -65,7 +67,7 @@ class Consoles:
                 field="name",
             )
         async with self._session(ctx, record, request.force) as (session, stream):
-            # A task and no TaskGroup: a generator must not be suspended inside one.
+            # Use a plain task, because a generator must not be suspended inside a TaskGroup.
             typing = asyncio.get_running_loop().create_task(_type(ctx, request, session, stream))
             try:
                 async with aclosing(_printed(ctx, record, request, stream)) as printed:
@@ -98,7 +100,7 @@ class Consoles:
                 f"{before.holder} has the console of {record.name} open: end that session, or "
                 "take it over by force",
             )
-        # Before anything is awaited: of two who come at once, one is refused.
+        # Register before the first await, so that only one of two concurrent callers succeeds.
         self._open[record.uuid] = session
         log = _log.bind(vm=record.name, principal=session.holder, wire=ctx.call.wire)
         try:
@@ -106,7 +108,7 @@ class Consoles:
                 await before.give_way(session.holder)
             stream = session.stream = await ctx.core.console(record.uuid, force=force)
             try:
-                if session.successor:  # it came while this one was being opened
+                if session.successor:  # taken over while the stream was being opened
                     await stream.close()
                 log.info("console opened", force=force, taken_from=before.holder if before else "")
                 yield session, stream
@@ -126,7 +128,7 @@ class Consoles:
 async def _printed(
     ctx: Request, record: VmRecord, request: r.ConsoleInput, stream: ConsoleStream
 ) -> AsyncGenerator[bytes, None]:
-    """What the guest prints from now on, or from `from_byte` on: the log has all of that."""
+    """Yield the guest's live output, or its output since `from_byte`, read from the log."""
     if not request.from_byte:
         while data := await stream.read():
             yield data
@@ -152,14 +154,14 @@ async def _end_of(stream: ConsoleStream) -> None:
 async def _type(
     ctx: Request, request: r.ConsoleInput, session: _Session, stream: ConsoleStream
 ) -> None:
-    """Write what the caller sends; where that fails, the session ends."""
+    """Write the caller's input to the console. A failure ends the session."""
     assert ctx.call.inputs is not None
     try:
         await _write(session, stream, request.data)
         async for item in ctx.call.inputs:
             await _write(session, stream, _data(item))
     except Exception:
-        # Whoever reads the console wakes up and finds the error in this task.
+        # Closing the stream wakes the reader, which then collects the error from this task.
         await stream.close()
         raise
 

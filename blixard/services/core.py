@@ -1,4 +1,4 @@
-"""What every service works with, and the way to a committed change."""
+"""Defines the node context and the call context, through which handlers commit changes."""
 
 from __future__ import annotations
 
@@ -56,38 +56,41 @@ from blixard.vm.display import DisplayStream
 from blixard.vm.layout import Layout
 
 CONFLICTS_MAX = 16
-"""How often a decision is taken again before the caller is told to come back."""
+"""Maximum number of attempts at a conflicting decision before the caller must retry."""
 
 
 UNKNOWN_MAX = 5
-"""How often a command is proposed of which it is not known whether it was carried out."""
+"""Maximum number of times a command is proposed while its outcome is unknown."""
 
 
 _TAKEN = re.compile(r"(?:VM|volume) (\S+) (?:exists|is being deleted)\b")
-"""How `apply` refuses a name. It sees all tenants, and its words are part of the state."""
+"""Matches the error of `apply` for a name in use.
+
+`apply` sees all tenants, and its messages are part of the state, so they are reworded here.
+"""
 
 
 class OpenConsole(Protocol):
-    """Opens the console of a VM of this node; as Backend.console."""
+    """Opens the console of a local VM; see `Backend.console`."""
 
     async def __call__(self, uuid: str, *, force: bool) -> ConsoleStream: ...
 
 
 class ExportDisk(Protocol):
-    """Writes the disk of a VM of this node to an open file; as Backend.export_disk."""
+    """Writes the disk of a local VM to an open file; see `Backend.export_disk`."""
 
     async def __call__(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None: ...
 
 
 class Moves(Protocol):
-    """Has this node change its cluster. It refuses changes from then on, and starts anew."""
+    """Switches this node to another cluster. The node then rejects changes and restarts."""
 
     async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
-        """Join the cluster of the members at these addresses, by an enrolment token: as who."""
+        """Join the cluster at these addresses with an enrolment token; return the new identity."""
         ...
 
     async def leave(self) -> None:
-        """Begin a cluster of its own."""
+        """Leave the cluster and start a new single-node cluster."""
         ...
 
 
@@ -96,39 +99,39 @@ class Certificates(Protocol):
 
     @property
     def held(self) -> NodeCredentials:
-        """What it shows now."""
+        """The credentials that the node currently presents."""
         ...
 
     async def renew(self) -> NodeCredentials:
-        """Have it show a new one from now on. :raises BlixardError: why there is none."""
+        """Obtain a new certificate and start using it. :raises BlixardError: if renewal fails."""
         ...
 
 
 class Ask(Protocol):
-    """Has another node answer a request, as this one, which is what it is asked about."""
+    """Sends a request, as this node, to the node that the request concerns."""
 
     async def __call__(self, node: str, request: Value) -> Value:
-        """The reply. :raises BlixardError: the node's, and UNAVAILABLE where it says nothing."""
+        """Return the reply. :raises BlixardError: the node's error; UNAVAILABLE if unreachable."""
         ...
 
 
 class LookBack(Protocol):
-    """Looks whether the host that shows a certificate answers at an address."""
+    """Checks that the host with a given certificate is reachable at an address."""
 
     async def __call__(self, address: str, sha256: str) -> str:
-        """Why not, in words; '' where it does."""
+        """Return the reason why the host is unreachable, or '' if it is reachable."""
         ...
 
 
 @dataclass(frozen=True, kw_only=True)
 class Core:
-    """The parts of one node that services use. `now_ms` is Unix time, as far as `clocks` know it;
-    `random` draws bytes.
+    """The node context: the components of a node that services use.
 
-    `incarnation` is the cluster's, as in this member's log.
+    `now_ms` returns Unix time, according to the best estimate of `clocks`. `random` returns random
+    bytes. `incarnation` is the cluster's incarnation according to this node's log.
 
-    `guests` and `adopting` give the hypervisor; they raise UNAVAILABLE while there is none.
-    `membership` is None where the engine keeps no members of its own.
+    `guests` and `adopting` return hypervisor interfaces, and raise UNAVAILABLE while the hypervisor
+    is unavailable. `membership` is None if the consensus engine does not manage membership.
     """
 
     node: str
@@ -153,32 +156,32 @@ class Core:
     image_health: ImageHealth
     guests: Callable[[], GuestAgents]
     display: Callable[[str], Awaitable[DisplayStream]]
-    """Opens the display of a VM of this node; as Backend.display."""
+    """Opens the display of a local VM; see `Backend.display`."""
     export_disk: ExportDisk
     adopting: Callable[[], Adopting]
     moves: Moves
     look_back: LookBack
     certificates: Certificates
     transports: Callable[[], TransportStatusReply]
-    """How this node calls the other members."""
+    """Reports the transports that this node uses to call other nodes."""
     copies: ImageCopies
     mover: Callable[[], ImageMover]
-    """What brings images here from other nodes."""
+    """Returns the component that fetches images from other nodes."""
     ask: Ask
     locate: Callable[[int, str], None]
-    """Has this node look for a member, by its number, at an address."""
+    """Tells this node to try an address for the node with the given number."""
     start_alone: Callable[[VmRecord, str], Awaitable[None]]
-    """Starts a VM of this node without the cluster; hears who wanted it, for the audit log."""
+    """Starts a local VM without quorum. The string names the caller, for the audit log."""
     why_not_live: Callable[[str], Awaitable[str]]
-    """Why the guest of a VM of this node cannot move while it runs; as Migrating.why_not_live."""
+    """Returns why a local VM cannot be live-migrated; see `Migrating.why_not_live`."""
     end_guest: Callable[[str], Awaitable[None]]
-    """Takes the power away from the guest of a VM of this node, by its UUID."""
+    """Powers off the guest of the local VM with the given UUID."""
     admit_guest: Callable[[OperationRecord], Awaitable[bytes]]
-    """Lets the guest of an operation come here: what its source needs to know for that."""
+    """Admits an incoming migration and returns the connection details for its source."""
     backups: Stores
     checkpoints: Callable[[], Checkpoints]
     coming: Coming = field(default_factory=Coming)
-    """What is on its way into the state, for who places VMs."""
+    """Placements that are proposed but not yet applied, which the scheduler must count."""
 
     @property
     def state(self) -> ClusterState:
@@ -186,15 +189,15 @@ class Core:
         return self.machine.state
 
     def vm_directory(self, uuid: str) -> Path:
-        """Where the files of a VM of this node lie."""
+        """Return the directory that holds the files of a local VM."""
         return self.files.vm(uuid).directory
 
     def console_log(self, uuid: str) -> Path:
-        """The serial console's log of a VM of this node."""
+        """Return the path of a local VM's serial console log."""
         return self.files.vm(uuid).console_log
 
     def vm(self, name: str) -> VmRecord:
-        """The VM of that name. :raises BlixardError: NOT_FOUND."""
+        """Return the VM with the given name. :raises BlixardError: NOT_FOUND."""
         record = self.state.vm(name)
         if record is None:
             raise BlixardError(Code.NOT_FOUND, f"there is no VM {name}", field="name")
@@ -203,7 +206,7 @@ class Core:
 
 @dataclass(frozen=True, kw_only=True)
 class ScopedCore(Core):
-    """The parts of a node for who may act for some tenants alone: the state has theirs alone."""
+    """A node context whose state contains only the resources visible to certain tenants."""
 
     scope: Scope
 
@@ -214,16 +217,17 @@ class ScopedCore(Core):
 
     @classmethod
     def over(cls, core: Core, tenants: tuple[str, ...]) -> ScopedCore:
-        """The same parts."""
+        """Return a context that shares the components of `core` and is scoped to `tenants`."""
         return cls(
-            **{one.name: getattr(core, one.name) for one in fields(core)}, scope=Scope(tenants)
+            **{component.name: getattr(core, component.name) for component in fields(core)},
+            scope=Scope(tenants),
         )
 
 
 class Decision(Struct, frozen=True, kw_only=True):
-    """What a service wants committed; `body` None means that nothing has to change.
+    """The change that a service wants to commit. `body` is None if nothing needs to change.
 
-    `memo` is kept with the result, so that a repeated request is answered as the first was.
+    `memo` is stored with the result, so that a retried request gets the same reply.
     """
 
     body: c.Body | None
@@ -231,7 +235,7 @@ class Decision(Struct, frozen=True, kw_only=True):
 
 
 class Judging(Protocol):
-    """Asks whether the caller may; see services.judging."""
+    """The authorization checks that a handler can run; see `blixard.services.judging`."""
 
     def again(self, core: Core, call: Call) -> None: ...
     def change(self, core: Core, call: Call, body: c.Body) -> None: ...
@@ -240,10 +244,11 @@ class Judging(Protocol):
 
 
 class Request(Struct, frozen=True, kw_only=True):
-    """One call on its way through a service; `core` has the state as the caller sees it.
+    """The context of one call. The state in `core` is scoped to the caller's tenants.
 
-    `digest` binds its id to it, and is not made for a call that changes nothing.
-    `warnings` say what its commands took of a node that it does not have.
+    `digest` returns the hash that binds the request ID to the request. It is computed only when
+    needed, and is empty for methods that do not change the replicated state.
+    `warnings` collects the capacity warnings caused by the call's commands.
     """
 
     core: Core
@@ -253,24 +258,23 @@ class Request(Struct, frozen=True, kw_only=True):
     warnings: list[str] = msgspec.field(default_factory=list)
 
     def judge(self) -> None:
-        """Ask again whether the caller may, now that the state may have moved."""
+        """Authorize the call again, because the state may have changed."""
         self.judging.again(self.core, self.call)
 
     def forbidden(self, action: str, resource: Resource) -> bool:
-        """Whether a policy forbids the caller a method on a resource."""
+        """Return whether a policy forbids the caller to use a method on a resource."""
         return self.judging.forbidden(self.core, self.call, action, resource)
 
     def judge_new_vm(self, spec: VmSpec) -> None:
-        """Ask whether the caller may have a new VM on this node, before its disk is brought."""
+        """Authorize the creation of a VM on this node, before its disk is transferred."""
         tenant, labels = self.owner_of_new(), labels_of(spec.labels)
         vm = Resource(kind="vm", name=spec.name, tenant=tenant, node=self.core.node, labels=labels)
         self.judging.new_vm(self.core, self.call, vm)
 
     def repeated(self) -> Outcome | None:
-        """The outcome of this request id if it was carried out before.
+        """Return the stored outcome if this request ID was already applied, otherwise None.
 
-        :raises BlixardError: the refusal that was recorded, or that the id was used for
-            another request.
+        :raises BlixardError: the stored error, or an error if a different request used the ID.
         """
         state, request_id = self.core.state, self.call.request_id
         if request_id not in state.results:
@@ -279,15 +283,15 @@ class Request(Struct, frozen=True, kw_only=True):
         return None if outcome is None else self._accepted(outcome)
 
     async def commit(self, decide: Callable[[ClusterState], Decision]) -> Outcome | None:
-        """Decide on the newest state and propose, again while the state moves underneath.
+        """Decide on the newest state and propose the command, retrying after conflicts.
 
-        Returns None where nothing had to change. That leaves no trace: the id was not used up,
-        and a repeat of the call is judged on the state it finds.
+        Return None if nothing needed to change. In that case nothing is stored: the request ID
+        stays unused, and a retry is evaluated against the state at that time.
 
-        :raises BlixardError: what `decide` raised, or why the command was refused.
+        :raises BlixardError: the error from `decide`, or the reason the command was rejected.
         """
         for _ in range(CONFLICTS_MAX):
-            # Each time: the same call may have come twice, and the other one been first.
+            # Check on every attempt: a concurrent duplicate of this call may have committed.
             if (known := self.repeated()) is not None:
                 return known
             self.judge()
@@ -304,16 +308,16 @@ class Request(Struct, frozen=True, kw_only=True):
         )
 
     def rehearse(self, *bodies: c.Body | None) -> ClusterState:
-        """Apply decisions to a copy of the state: a dry run is refused as the call would be.
+        """Apply commands to a copy of the state, so that a dry run fails as the real call would.
 
-        :returns: the copy, with the things of all tenants.
-        :raises BlixardError: why a command would be refused.
+        :returns: the resulting state, with the resources of all tenants.
+        :raises BlixardError: the reason a command would be rejected.
         """
-        state = whole = self.core.machine.state
+        state = initial = self.core.machine.state
         for body in bodies:
             if body is not None:
                 command = self._command(Decision(body=body), body)
-                if state is not whole:  # a repeat of the id would not be judged
+                if state is not initial:  # `apply` would treat a reused ID as a retry
                     command = replace(command, request_id="", digest="")
                 before = state
                 state, outcome = apply(state, command)
@@ -322,9 +326,9 @@ class Request(Struct, frozen=True, kw_only=True):
         return state
 
     async def note(self, body: c.Body) -> None:
-        """Commit what comes before the call's own doing, and is not its result.
+        """Commit a preliminary command that is not stored as the result of the request ID.
 
-        :raises BlixardError: why it was refused; then the rest must not be done.
+        :raises BlixardError: if the command is rejected; the handler must then stop.
         """
         command = replace(self._command(Decision(body=body), body), request_id="", digest="")
         outcome = await self.core.consensus.propose(c.encode(command))
@@ -332,8 +336,10 @@ class Request(Struct, frozen=True, kw_only=True):
         accepted(outcome)
 
     def _accepted(self, outcome: Outcome) -> Outcome:
-        """As `accepted`. Of a name that only others have, no more is said than that it is taken: to
-        hear of a VM, and then that there is none, helps nobody.
+        """Check an outcome like `accepted`, but hide details about other tenants' resources.
+
+        If another tenant uses a name, the error says only that the name is taken. Mentioning a VM
+        that the caller cannot find would be confusing.
         """
         taken = _TAKEN.match(outcome.message) if outcome.code is Code.ALREADY_EXISTS else None
         if taken and self.call.principal.tenants:
@@ -362,8 +368,8 @@ class Request(Struct, frozen=True, kw_only=True):
             try:
                 outcome = await self.core.consensus.propose(command)
             except OutcomeUnknown:
-                # The same id makes it safe: where the first one was carried out, `apply` answers
-                # the second with its result.
+                # Retrying with the same ID is safe: if the first proposal was applied, `apply`
+                # returns its stored result.
                 left -= 1
                 if not left:
                     raise
@@ -401,14 +407,14 @@ class Request(Struct, frozen=True, kw_only=True):
         )
 
     def _owned(self, body: c.Body) -> c.Body:
-        """The body with what is new in it given to its tenant."""
+        """Return the command with each new resource assigned to its tenant."""
         self.check_level(COMMANDS[type(body)].level)
         if not isinstance(body, c.CreateVm | c.ImportVm | c.CreateVolume):
             return body
         if isinstance(body, c.ImportVm) and body.vm.restoring is not UNSET:
-            return body  # whose it is follows from its backup
+            return body  # the backup determines the tenant
         if isinstance(body, c.CreateVm) and body.vm.clone_of is not UNSET and not self._asked:
-            tenant = self.core.state.vms[body.vm.clone_of].tenant  # as the VM that it is a copy of
+            tenant = self.core.state.vms[body.vm.clone_of].tenant  # inherited from the source VM
         else:
             tenant = self.new_owner()
         if tenant is UNSET:
@@ -422,14 +428,14 @@ class Request(Struct, frozen=True, kw_only=True):
 
     @property
     def _asked(self) -> str:
-        """The tenant that the caller names; '' where it names none."""
+        """The tenant named in the request, or ''."""
         named: str = getattr(self.call.request, "tenant", "")
         return named
 
     def new_owner(self) -> str | UnsetType:
-        """Whose a new thing is, as records have it.
+        """Return the tenant of a new resource, in the form that records store.
 
-        :raises BlixardError: where the caller must say it, or a member does not know of tenants.
+        :raises BlixardError: if the caller must name a tenant, or a node does not support tenants.
         """
         tenant = stored(new_owner(self.call.principal, self._asked))
         if tenant is not UNSET:
@@ -437,17 +443,17 @@ class Request(Struct, frozen=True, kw_only=True):
         return tenant
 
     def owner_of_new(self, clone_of: str = "") -> str:
-        """Whose a new VM will be; '' where that follows from its source, or is not clear."""
+        """Return the tenant of a new VM; '' if inherited from a clone's source or ambiguous."""
         return self._asked or ("" if clone_of else home(self.call.principal))
 
     def check_level(self, level: int) -> None:
-        """:raises BlixardError: FAILED_PRECONDITION where a member does not know that level."""
+        """Raise FAILED_PRECONDITION unless all nodes support the feature level."""
         if reason := levels.why_not_yet(self.core.state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason)
 
 
 def accepted(outcome: Outcome) -> Outcome:
-    """The outcome, if the command was carried out. :raises BlixardError: its refusal."""
+    """Return the outcome of a successful command. :raises BlixardError: if it was rejected."""
     if outcome.code is not None:
         raise BlixardError(outcome.code, outcome.message, field=outcome.field)
     return outcome

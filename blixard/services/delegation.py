@@ -1,6 +1,6 @@
-"""How far a delegated token reaches into its tenants' tokens: never beyond itself. Pure.
+"""Restricts how a delegated token manages its tenants' tokens, to prevent privilege escalation.
 
-Whoever acts for the whole cluster is not held by any of this.
+Callers that are not scoped to tenants are not restricted. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -24,23 +24,26 @@ METHODS = frozenset(
         "AuditService/ListAuditEvents",
     }
 )
-"""What is delegated. Others that take the same rights, as to list enrolments, are the cluster's."""
+"""The delegated methods. Others with the same permissions, such as ListEnrolments, are not."""
 
 
 def as_judged(principal: Principal, method: str) -> Principal:
-    """The caller of a method; delegated only where that means something."""
+    """Return the principal, with `delegated` cleared unless the method can be delegated."""
     if not principal.delegated or method in METHODS:
         return principal
     return replace(principal, delegated=False)
 
 
 def known(token: TokenRecord, tenants: Collection[str]) -> bool:
-    """Whether who acts for these tenants (none: all) may know of a token: it has no others."""
+    """Return whether a token is visible to a caller scoped to `tenants` (empty: all).
+
+    A scoped caller sees only tokens whose tenants are a subset of its own.
+    """
     return not tenants or (token.tenants is not UNSET and set(token.tenants) <= set(tenants))
 
 
 def check_role(maker: Principal, role: Role) -> None:
-    """:raises BlixardError: PERMISSION_DENIED where a role may do what the maker's own may not."""
+    """Raise PERMISSION_DENIED if a scoped caller manages a role with more rights than its own."""
     if maker.tenants and (maker.role is None or not policy.reaches(maker.role, role)):
         raise BlixardError(
             Code.PERMISSION_DENIED,
@@ -51,9 +54,9 @@ def check_role(maker: Principal, role: Role) -> None:
 
 
 def made(state: ClusterState, maker: Principal, new: TokenRecord, now_ms: int) -> TokenRecord:
-    """A new token as its maker may have it: for the same tenants, and with no later end.
+    """Return the new token, with its tenants and expiry defaulting to those of its creator.
 
-    :raises BlixardError: where it would reach further than its maker.
+    :raises BlixardError: if the token would have more access than its creator, or outlive it.
     """
     if not maker.tenants:
         return new
@@ -93,26 +96,27 @@ def made(state: ClusterState, maker: Principal, new: TokenRecord, now_ms: int) -
 
 
 def told(state: ClusterState, maker: Principal, new: TokenRecord, refusal: Outcome) -> Outcome:
-    """The refusal of a name, without the token that has it where the maker may not know that."""
-    seen = (one for one in state.tokens.values() if known(one, maker.tenants))
-    if any(one.name == new.name for one in seen):
+    """Return the error for a name in use, hiding the existing token if the caller cannot see it."""
+    seen = (token for token in state.tokens.values() if known(token, maker.tenants))
+    if any(token.name == new.name for token in seen):
         return refusal
     why = f"the name {new.name} is taken: names are the whole cluster's, choose another"
     return replace(refusal, message=why)
 
 
 def _in_policies(state: ClusterState, name: str) -> bool:
-    """Whether a policy names callers so: it would give the new token what it gives them."""
-    return any(f'{name}"' in one.text for one in state.policies.values())
+    """Return whether a policy mentions the name, and so could grant rights to the new token."""
+    return any(f'{name}"' in record.text for record in state.policies.values())
 
 
 def _end_ms(state: ClusterState, maker: Principal, now_ms: int) -> int:
-    """When the maker's own token ends; 0: never.
+    """Return when the creator's own token expires, or 0 if it never does.
 
-    It is found by its name, which no other good one has: its id is not told from node to node.
+    The token is found by name, which is unique among valid tokens, because forwarded calls do not
+    carry the token's ID.
     """
-    for one in state.tokens.values():
-        good = not one.revoked and (not one.expires_at_ms or now_ms < one.expires_at_ms)
-        if one.name == maker.name and good:
-            return one.expires_at_ms
+    for token in state.tokens.values():
+        valid = not token.revoked and (not token.expires_at_ms or now_ms < token.expires_at_ms)
+        if token.name == maker.name and valid:
+            return token.expires_at_ms
     raise BlixardError(Code.UNAUTHENTICATED, f"{maker.describe()} has ended")

@@ -1,4 +1,4 @@
-"""What is open on a guest when it leaves for another node: where it went, and what follows."""
+"""Detects that a guest has migrated while a console, display or guest agent call was open."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from blixard.model.record import VmRecord
 from blixard.services.core import Core
 
 DECIDED_SECONDS = 10.0
-"""How long the cluster may take to hear that a guest has left."""
+"""How long to wait for the state to record that a guest has migrated."""
 
 _ANSWERS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
-"""Fields of errors that say what the guest answered: it was there."""
+"""Error fields which show that the guest itself responded, and so had not migrated."""
 
 
 async def leaves(core: Core, uuid: str) -> None:
-    """Wait until a VM of this node is another one's, or nobody's."""
+    """Wait until a local VM has moved to another node or is deleted."""
     async for _ in core.consensus.watch():
         if _gone_to(core, uuid) is not None:
             return
 
 
 async def went_to(core: Core, uuid: str) -> str:
-    """The node to which a guest went with which the contact broke; '' where it did not move.
+    """Return the node to which a disconnected guest was live-migrated, or '' if it was not.
 
-    Waits while nobody knows yet: it is gone here before the cluster hears of it.
+    Waits while the outcome is open, because the guest leaves this node before the state changes.
     """
     async for _ in core.consensus.watch():
         if (node := _gone_to(core, uuid)) is not None:
@@ -41,16 +41,16 @@ async def went_to(core: Core, uuid: str) -> str:
 
 
 def was_live(core: Core, uuid: str) -> bool:
-    """Whether a VM ran on when it moved the last time."""
+    """Return whether the VM's latest migration was live. True if no migration is recorded."""
     last = _last_move(core, uuid)
     return last is None or last.way is MigrationWay.LIVE
 
 
 @asynccontextmanager
 async def minding_moves(core: Core, vm: VmRecord, lost: str) -> AsyncIterator[None]:
-    """Say of work in a guest that its guest moved, where that has ended it.
+    """Enclose a guest operation, and report a failure caused by live migration as such.
 
-    :param lost: what the caller should know then, and do.
+    :param lost: the part of the message that tells the caller the consequences and what to do.
     """
     try:
         yield
@@ -58,19 +58,19 @@ async def minding_moves(core: Core, vm: VmRecord, lost: str) -> AsyncIterator[No
         answered = error.field in _ANSWERS or error.code is Code.RESOURCE_EXHAUSTED
         node = ""
         if not answered:
-            with suppress(TimeoutError):  # what failed may have nothing to do with a long move
+            with suppress(TimeoutError):  # the failure may be unrelated to a long migration
                 async with asyncio.timeout(DECIDED_SECONDS):
                     node = await went_to(core, vm.uuid)
         if not node:
             raise
-        # Not UNAVAILABLE: that would say that it may be sent again.
+        # Not UNAVAILABLE, which would tell the client that a retry is safe.
         raise BlixardError(
             Code.DEADLINE_EXCEEDED, f"VM {vm.name} moved to {node} meanwhile: {lost}"
         ) from error
 
 
 def _gone_to(core: Core, uuid: str) -> str | None:
-    """The other node that has a VM now; '' where it is deleted, None where it is here."""
+    """Return the other node that now has the VM; '' if it is deleted, None if it is still here."""
     vm = core.state.vms.get(uuid)
     if vm is None:
         return ""
@@ -78,13 +78,15 @@ def _gone_to(core: Core, uuid: str) -> str | None:
 
 
 def _may_be_gone(core: Core, vm: VmRecord) -> bool:
-    """Whether its guest may be at another node without the cluster's knowing it."""
+    """Return whether the guest may already run on another node before the state records it."""
     if vm.moving is UNSET:
         return False
-    one = core.state.operations.get(vm.moving)
-    return one is not None and one.sending is True and one.way is MigrationWay.LIVE
+    operation = core.state.operations.get(vm.moving)
+    return (
+        operation is not None and operation.sending is True and operation.way is MigrationWay.LIVE
+    )
 
 
 def _last_move(core: Core, uuid: str) -> OperationRecord | None:
-    moves = [one for one in core.state.operations.values() if one.vm == uuid]
-    return max(moves, key=lambda one: one.created_at_ms, default=None)
+    migrations = [operation for operation in core.state.operations.values() if operation.vm == uuid]
+    return max(migrations, key=lambda operation: operation.created_at_ms, default=None)

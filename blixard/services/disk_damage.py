@@ -1,4 +1,4 @@
-"""Damaged disks as a reason for a failover."""
+"""Checks whether damaged disks justify a failover."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from blixard.state.disk_damage import described, known_damage
 
 
 async def why_unusable(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
-    """The damage to the disks of a VM of this node, in words; '' if they are sound.
+    """Describe the damage to a local VM's disks; return '' if they are intact.
 
-    :param end_guest: end a guest that still runs on a damaged disk.
+    :param end_guest: power off a guest that still runs on a damaged disk.
     """
     files = disk_files(core.state, vm, core.files.vm(vm.uuid).disk, core.files.volume)
     disks = known_damage(vm) or await find_damage(core.checkpoints(), vm.uuid, files)

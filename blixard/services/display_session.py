@@ -1,4 +1,4 @@
-"""A guest's screen through the API: viewers come and go, each one logged with who it was."""
+"""Relays a guest's display through the API, and logs each session with its principal."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _log = structlog.get_logger(__name__)
 
 
 class _Session:
-    """One viewer."""
+    """The byte counters of one viewer's session."""
 
     def __init__(self) -> None:
         self.read_bytes = 0
@@ -30,10 +30,10 @@ class _Session:
 
 
 async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.DisplayChunk]:
-    """What the display says while the caller's items are passed to it; ends when it hangs up.
+    """Relay data between the caller and the display, until the display disconnects.
 
-    :raises BlixardError: FAILED_PRECONDITION where the VM is off, or has no display;
-        INVALID_ARGUMENT for a later item that is more than data.
+    :raises BlixardError: FAILED_PRECONDITION if the VM is off or has no display; INVALID_ARGUMENT
+        if a later input item sets `name`; CONFLICT if the VM has migrated.
     """
     record = ctx.core.vm(request.name)
     if record.state in OFF:
@@ -43,7 +43,7 @@ async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.Dis
             field="name",
         )
     async with _session(ctx, record) as (session, stream):
-        # A task and no TaskGroup: a generator must not be suspended inside one.
+        # Use a plain task, because a generator must not be suspended inside a TaskGroup.
         sending = asyncio.get_running_loop().create_task(_send(ctx, request, session, stream))
         try:
             while data := await stream.read():
@@ -53,7 +53,7 @@ async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.Dis
             sending.cancel()
             (ended,) = await asyncio.gather(sending, return_exceptions=True)
     if node := await went_to(ctx.core, record.uuid):
-        # A viewer cannot go on with another server: compressed pictures build on earlier ones.
+        # A viewer cannot switch servers, because compressed frames depend on earlier frames.
         raise BlixardError(
             Code.CONFLICT, f"VM {record.name} moved to {node}: connect to its display again"
         )
@@ -81,7 +81,7 @@ async def _session(ctx: Request, record: VmRecord) -> AsyncIterator[tuple[_Sessi
 
 
 def _explained(record: VmRecord, error: BlixardError) -> BlixardError:
-    """What to do about a guest that runs without a display."""
+    """Add advice to the error for a guest that runs without a display."""
     if error.field != "graphics":
         return error
     first = "" if record.spec.graphics is Graphics.VNC else "give it graphics=vnc and "
@@ -95,14 +95,14 @@ def _explained(record: VmRecord, error: BlixardError) -> BlixardError:
 async def _send(
     ctx: Request, request: r.DisplayInput, session: _Session, stream: DisplayStream
 ) -> None:
-    """Pass on what the caller sends; where that fails, the session ends."""
+    """Forward the caller's input to the display. A failure ends the session."""
     assert ctx.call.inputs is not None
     try:
         await _write(session, stream, request.data)
         async for item in ctx.call.inputs:
             await _write(session, stream, _data(item))
     except Exception:
-        # Whoever reads the display wakes up and finds the error in this task.
+        # Closing the stream wakes the reader, which then collects the error from this task.
         await stream.close()
         raise
 

@@ -1,4 +1,4 @@
-"""What a decision may not make up, drawn when it is proposed: UUIDs, and boxes for secrets."""
+"""Adds UUIDs and encrypted secrets to a command, so that decisions can stay deterministic."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ Random = Callable[[int], bytes]
 
 
 def drawn(body: c.Body, secrets: SecretBox, random: Random) -> c.Body:
-    """The command with an id for each thing that is new in it, and user-data sealed for its VM."""
+    """Return the command with an ID for each new resource and with user-data encrypted."""
     match body:
         case c.CreateVolume():
             return replace(body, volume=_volume(body.volume, random))
         case c.CreateVm() | c.ImportVm():
-            volumes = tuple(_volume(one, random) for one in body.volumes)
+            volumes = tuple(_volume(volume, random) for volume in body.volumes)
             return replace(body, vm=_vm(body.vm, secrets, random), volumes=volumes)
         case c.ChangeVm() if body.volumes or body.user_data is None:
-            volumes = tuple(_volume(one, random) for one in body.volumes)
+            volumes = tuple(_volume(volume, random) for volume in body.volumes)
             return _with_user_data(replace(body, volumes=volumes), secrets)
         case c.BeginMigration() | c.BeginPlan():
             return replace(body, operation=replace(body.operation, id=random(4).hex()))
@@ -55,5 +55,5 @@ def _with_user_data(body: c.ChangeVm, secrets: SecretBox) -> c.ChangeVm:
 
 
 def draw_uuid(random: Random) -> str:
-    """A new one. Who has files for a thing before it is proposed draws its UUID itself."""
+    """Return a new UUID. Handlers that create files before proposing call this directly."""
     return str(uuid.UUID(bytes=random(16), version=4))

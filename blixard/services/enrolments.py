@@ -1,4 +1,4 @@
-"""Enrolment tokens. Secrets are drawn by the caller and never come here."""
+"""Manages enrolment tokens. Clients generate the secrets and send only a hash."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from blixard.services.member_views import enrolment
 from blixard.state.cluster import ClusterState
 
 TTL_SECONDS = 3600
-"""How long a token lets hosts join where its caller does not say it."""
+"""The default lifetime of an enrolment token."""
 
 
 async def create_enrolment(ctx: Request, request: r.CreateEnrolmentRequest) -> r.EnrolmentReply:
-    """Let hosts join by a new token."""
+    """Create a token with which hosts can join the cluster."""
     now_ms, uses = ctx.core.now_ms(), request.uses or 1
     record = EnrolmentRecord(
         id=request.id,
@@ -33,13 +33,13 @@ async def create_enrolment(ctx: Request, request: r.CreateEnrolmentRequest) -> r
 
 
 async def list_enrolments(ctx: Request, request: r.ListEnrolmentsRequest) -> r.ListEnrolmentsReply:
-    """All enrolment tokens, oldest first."""
+    """List all enrolment tokens, oldest first."""
     records = sorted(ctx.core.state.enrolments.values(), key=lambda e: (e.created_at_ms, e.id))
     return r.ListEnrolmentsReply(enrolments=tuple(map(enrolment, records)))
 
 
 async def revoke_enrolment(ctx: Request, request: r.RevokeEnrolmentRequest) -> r.EnrolmentReply:
-    """Let nobody join by a token from now on."""
+    """Revoke an enrolment token."""
 
     def decide(state: ClusterState) -> Decision:
         record = state.enrolments.get(request.id)

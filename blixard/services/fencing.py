@@ -25,7 +25,7 @@ class Fence(NamedTuple):
     silent_since_ms: int
 
     def check(self, state: ClusterState, vm: VmRecord) -> None:
-        """:raises BlixardError: if the VM has another node, or its node has answered since."""
+        """Raise if the VM is on another node now, or its node has been reachable since."""
         if (vm.node, silent_since(state, vm.node)) != self:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -36,7 +36,7 @@ class Fence(NamedTuple):
 
 
 async def fence_for_restore(ctx: Request, request: r.RestoreVmRequest) -> Fence | None:
-    """The fence under which a restore replaces a VM of another node; None if it does not.
+    """Return the fence under which a restore replaces another node's VM; None if it does not.
 
     :raises BlixardError: if the request needs `host_is_off`, or the host is not off.
     """
@@ -64,7 +64,7 @@ async def fence_for_restore(ctx: Request, request: r.RestoreVmRequest) -> Fence 
 
 
 async def answers(core: Core, node: str) -> bool:
-    """Whether a node answers now. The state records a silent node only after many seconds."""
+    """Return whether a node is reachable now. The state records an outage only after a delay."""
     if node == core.node:
         return True
     if why_unknown(core.state, node):
@@ -77,7 +77,7 @@ async def answers(core: Core, node: str) -> bool:
 
 
 def fencing_required(unreachable: str, vm_name: str) -> BlixardError:
-    """The refusal of a request that lacks `host_is_off`. :param unreachable: what was observed."""
+    """Return the error for a missing `host_is_off`. :param unreachable: what was observed."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"{unreachable}, and VM {vm_name} may still run there: make sure that the host is off, "
@@ -87,9 +87,9 @@ def fencing_required(unreachable: str, vm_name: str) -> BlixardError:
 
 
 async def wait_until_silent(core: Core, node: str, unreachable: str) -> None:
-    """Wait until the state has the node as silent. Until then, `host_is_off` does not count.
+    """Wait until the state records the node as unreachable, which `host_is_off` requires.
 
-    :param unreachable: what was observed of the node, for the refusal.
+    :param unreachable: what was observed of the node, for the error message.
     :raises BlixardError: FAILED_PRECONDITION if the leader still reaches the node.
     """
     with suppress(TimeoutError):

@@ -1,7 +1,8 @@
-"""The dispatcher that wires bind to while a node starts: it says what the node waits for.
+"""Answers calls while a node starts, and reports what the node is waiting for.
 
-A host that waits for its cluster's state may wait for ever, if it was removed meanwhile or nobody
-finds it. So it can be told to join anew, or to leave; nothing else is decided without a state.
+A node that waits for its cluster's state may wait forever, for example if it was removed or no peer
+can reach it. Such a node therefore accepts requests to join again or to leave. Apart from the
+health check, all other calls need the state and are rejected.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ _ENTER, _LEAVE = "NodeService/EnterCluster", "NodeService/LeaveCluster"
 
 
 class Front:
-    """Answers for a node until `serve` puts the node's own dispatcher behind it.
+    """The dispatcher that answers calls until `serve` installs the node's real dispatcher.
 
-    :param reason: why the node does not serve yet.
-    :param stranded: whether the node waits for the state of a cluster that has admitted it.
-    :param moves: has the node change its cluster.
-    :param user_name: the name of a user by its uid.
+    :param reason: returns why the node is not ready.
+    :param stranded: returns whether the node awaits the state of a cluster that has admitted it.
+    :param moves: switches the node to another cluster.
+    :param user_name: returns the user name for a uid.
     """
 
     def __init__(
@@ -46,7 +47,7 @@ class Front:
         self._behind: Dispatcher | None = None
 
     def serve(self, dispatcher: Dispatcher) -> None:
-        """Have this one answer from now on."""
+        """Delegate all further calls to `dispatcher`."""
         self._behind = dispatcher
 
     async def unary(self, call: Call) -> Value:
@@ -77,7 +78,7 @@ class Front:
         return identity.from_unix_peer(uid, "" if uid is None else self._user_name(uid))
 
     def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
-        """As Dispatcher.authenticate: tokens are in the state, which is not there yet."""
+        """As Dispatcher.authenticate. Fails during startup, because tokens are in the state."""
         if self._behind is None:
             raise self._not_ready()
         return self._behind.authenticate(bearer, counted=counted)

@@ -1,4 +1,4 @@
-"""Replies say where a call has taken more of a node than it has, and nobody has set a limit."""
+"""Adds a warning to replies when a call overcommits a node and no capacity limit is set."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.services.core import Request
 
 
 def minding_room(key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
-    """The handler of a method, whose reply then has these warnings where it can have any."""
+    """Wrap a handler to add capacity warnings, if it makes changes and its reply has warnings."""
     method = BY_KEY[key]
     if method.effect is Effect.READ or "warnings" not in method.reply.__struct_fields__:
         return handle
@@ -39,7 +39,7 @@ def _stream(handle: Callable[[Request, Any], AsyncIterator[Any]]) -> Callable[..
 
 
 def _with(reply: Any, ctx: Request) -> Any:
-    """A rehearsal may have said the same."""
+    """Add the call's warnings to a reply, dropping duplicates from `Request.rehearse`."""
     if not ctx.warnings:
         return reply
     return replace(reply, warnings=tuple(dict.fromkeys((*reply.warnings, *ctx.warnings))))

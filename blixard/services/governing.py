@@ -1,4 +1,4 @@
-"""PolicyService and QuotaService."""
+"""Implements PolicyService (Cedar policies) and QuotaService (tenant quotas)."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ _METHODS = {method.key: method.permission for method in METHODS}
 
 
 class PolicyService:
-    """The policies that every call is judged by."""
+    """Manages the Cedar policies that authorize calls."""
 
     async def list_policies(
         self, ctx: Request, request: r.ListPoliciesRequest
     ) -> r.ListPoliciesReply:
-        """The default set, then the operator's own by name."""
+        """List the built-in policies, followed by the operator's policies sorted by name."""
         built_in = (
             Policy(name=name, text=text, built_in=True) for name, text in cedar.DEFAULT_SET.items()
         )
-        own = sorted(ctx.core.state.policies.values(), key=lambda one: one.name)
+        own = sorted(ctx.core.state.policies.values(), key=lambda record: record.name)
         return r.ListPoliciesReply(policies=(*built_in, *map(_policy, own)))
 
     async def set_policy(self, ctx: Request, request: r.SetPolicyRequest) -> r.PolicyReply:
-        """Keep policies that say something; the same text again changes nothing."""
+        """Validate and store a policy. Storing the same text again changes nothing."""
         await in_thread(lambda: cedar.check(request.text, _METHODS))
         level = await in_thread(lambda: cedar.level_of(request.text, _METHODS))
         record = PolicyRecord(name=request.name, text=request.text)
@@ -58,18 +58,18 @@ class PolicyService:
         )
 
     async def delete_policy(self, ctx: Request, request: r.DeletePolicyRequest) -> r.PolicyReply:
-        """Forget policies; without them the default set decides alone."""
+        """Delete a policy. Without any policies, only the built-in rules apply."""
         await ctx.commit(lambda _: Decision(body=c.DropPolicy(name=request.name)))
         return r.PolicyReply(changed=True)
 
     async def check_policy(self, ctx: Request, request: r.CheckPolicyRequest) -> r.CheckPolicyReply:
-        """Whether a text would be taken."""
+        """Validate a policy text without storing it."""
         count = await in_thread(lambda: cedar.check(request.text, _METHODS))
         return r.CheckPolicyReply(policies=count, warnings=await _warnings(ctx, request.text))
 
 
 class QuotaService:
-    """What tenants may have, and what they have."""
+    """Manages the quotas of tenants and reports their usage."""
 
     async def set_tenant_quota(
         self, ctx: Request, request: r.SetTenantQuotaRequest
@@ -94,7 +94,7 @@ class QuotaService:
     async def get_tenant_quota(
         self, ctx: Request, request: r.GetTenantQuotaRequest
     ) -> r.TenantQuotaReply:
-        """One tenant's limits and use. Who may not act for it learns nothing of it."""
+        """Return a tenant's limits and usage. Fails with NOT_FOUND outside the caller's scope."""
         own = ctx.call.principal.tenants
         if own and request.tenant not in own:
             raise BlixardError(
@@ -106,7 +106,7 @@ class QuotaService:
     async def list_tenant_quotas(
         self, ctx: Request, request: r.ListTenantQuotasRequest
     ) -> r.ListTenantQuotasReply:
-        """Every tenant that has a limit or a thing, by name; of those that the caller acts for."""
+        """List the quotas of the caller's tenants, or of all tenants with a quota or a resource."""
         state, own = ctx.core.state, ctx.call.principal.tenants
         every = {quotas.EVERY} & set(state.quotas)
         names = own or quotas.tenants(state) | every
@@ -115,13 +115,13 @@ class QuotaService:
     async def remove_tenant_quota(
         self, ctx: Request, request: r.RemoveTenantQuotaRequest
     ) -> r.TenantQuotaReply:
-        """Let a tenant have as much as there is."""
+        """Remove a tenant's own quota. The default quota, if any, then applies."""
         await ctx.commit(lambda _: Decision(body=c.DropQuota(tenant=request.tenant)))
         return r.TenantQuotaReply(changed=True, quota=_quota(ctx.core.state, request.tenant))
 
 
 async def _warnings(ctx: Request, text: str) -> tuple[str, ...]:
-    callers = {one.name for one in ctx.core.state.tokens.values() if not one.revoked}
+    callers = {token.name for token in ctx.core.state.tokens.values() if not token.revoked}
     return await in_thread(lambda: cedar.warnings(text, callers))
 
 

@@ -1,6 +1,6 @@
-"""VmService's calls into a guest: run a program, put a file there, take one out.
+"""Implements the guest agent methods of VmService: run a program, and copy files in and out.
 
-Each is in the audit log, by what was run or which file was meant, before it happens.
+Each call is recorded in the audit log, with its program or path, before it runs.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _OFF = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
 
 
 async def exec_in_vm(ctx: Request, request: r.ExecInVmRequest) -> AsyncIterator[r.ExecInVmReply]:
-    """What the program prints, then how it ended.
+    """Run a program in the guest, and stream its output followed by its exit status.
 
     :raises BlixardError: see GuestAgents.run_in_guest.
     """
@@ -48,7 +48,7 @@ async def exec_in_vm(ctx: Request, request: r.ExecInVmRequest) -> AsyncIterator[
 
 
 def exec_item(output: GuestOutput | GuestExit) -> r.ExecInVmReply:
-    """What a command printed, or how it ended, as callers see it."""
+    """Convert a program's output or exit status to a reply item."""
     if isinstance(output, GuestOutput):
         return r.ExecInVmReply(stdout=output.stdout, stderr=output.stderr)
     return r.ExecInVmReply(
@@ -60,10 +60,10 @@ def exec_item(output: GuestOutput | GuestExit) -> r.ExecInVmReply:
 
 
 async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmReply:
-    """The call's body as a file of the guest, or unpacked in a directory.
+    """Write the call's body to a file in the guest, or unpack it into a directory.
 
-    :raises BlixardError: see GuestAgents.write_to_guest; INVALID_ARGUMENT where what arrives is
-        not what the request says.
+    :raises BlixardError: see GuestAgents.write_to_guest; INVALID_ARGUMENT if the body does not
+        have the declared size or hash.
     """
     body = ctx.call.body
     assert body is not None
@@ -84,7 +84,7 @@ async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmRepl
 async def copy_from_vm(
     ctx: Request, request: r.CopyFromVmRequest
 ) -> AsyncIterator[r.CopyFromVmReply]:
-    """What the file is, its bytes, and its hash.
+    """Stream a guest file or directory: first its metadata, then its bytes, then its hash.
 
     :raises BlixardError: see GuestAgents.read_from_guest.
     """
@@ -105,12 +105,12 @@ def _subject(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
 
 
 def _directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
-    """Without what may follow its name: ``/etc/`` and ``/etc/.`` are ``/etc``."""
+    """Return the normalized directory: ``/etc/`` and ``/etc/.`` become ``/etc``."""
     return str(PurePosixPath(request.directory))
 
 
 def copy_item(part: GuestFile | bytes) -> r.CopyFromVmReply:
-    """What a file is, or some of its bytes, as callers see it."""
+    """Convert a file's metadata or a part of its content to a reply item."""
     if isinstance(part, bytes):
         return r.CopyFromVmReply(data=part)
     return r.CopyFromVmReply(
@@ -123,7 +123,7 @@ def copy_item(part: GuestFile | bytes) -> r.CopyFromVmReply:
 
 
 async def _begin(ctx: Request, name: str, subject: str) -> VmRecord:
-    """The VM, once it is in the audit log that its guest is reached into."""
+    """Check that the VM is on, record the guest access in the audit log, and return the VM."""
     record = ctx.core.vm(name)
     if record.state in _OFF:
         raise BlixardError(
@@ -139,7 +139,7 @@ async def _begin(ctx: Request, name: str, subject: str) -> VmRecord:
 async def _as_declared(
     request: r.CopyToVmRequest, body: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
-    """The body, refused at its end where it is not what the request says."""
+    """Yield the body, and raise if its size or hash differs from the request."""
     hashed, size = hashlib.sha256(), 0
     async for data in body:
         hashed.update(data)

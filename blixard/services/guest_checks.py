@@ -1,4 +1,4 @@
-"""The syntax of requests that reach into a guest."""
+"""Validates requests that run programs or copy files through the guest agent."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ PLACE = {
 
 
 def one_place(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> None:
-    """A copy is of a file or of a directory. :raises BlixardError: INVALID_ARGUMENT."""
+    """Require either a file or a directory. :raises BlixardError: INVALID_ARGUMENT."""
     if not request.directory:
         _file(request.path, "path")
     elif request.path:
@@ -77,7 +77,7 @@ def one_place(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> None:
 
 
 def arguments(request: r.ExecInVmRequest) -> None:
-    """What a program gets has room, all in all. :raises BlixardError: INVALID_ARGUMENT."""
+    """Limit the size of arguments plus environment. :raises BlixardError: INVALID_ARGUMENT."""
     size = sum(_size("command", argument) for argument in request.command)
     for name, value in request.environment.items():
         size += len(name) + _size(f"environment.{name}", value)
@@ -87,7 +87,7 @@ def arguments(request: r.ExecInVmRequest) -> None:
 
 
 def _size(field: str, text: str) -> int:
-    """The length that an argument takes. It may be a secret: no error names a part of it."""
+    """Return an argument's size in bytes. Errors never quote it, because it may be a secret."""
     if "\0" in text:
         raise invalid(field, "must be text without NUL characters")
     try:

@@ -1,4 +1,4 @@
-"""Which function answers which method: the one table that joins the services."""
+"""Maps each API method to its handler."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ from blixard.services.volume_restore import VolumeRestoreService
 def handlers(
     readiness: Callable[[], str], arrivals: Arrivals
 ) -> Mapping[str, Callable[[Request, Any], Any]]:
-    """The handler of each method, by the method's key."""
+    """Return the handlers, indexed by method key."""
     vm, image, cluster, token, audit = (
         VmService(arrivals),
         ImageService(arrivals),

@@ -1,4 +1,4 @@
-"""Whom a member reaches while it knows of no leader: it may be cut off, or the others down."""
+"""Probes the other nodes while there is no leader, to help tell a partition from an outage."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from blixard.model.requests import HealthCheckRequest
 from blixard.services.core import Core
 
 SECONDS = 3.0
-"""How long the others are waited for: the caller wants to know what is wrong now."""
+"""The probe timeout, short because the caller is diagnosing a current problem."""
 
 
 async def as_heard_here(core: Core, members: tuple[Member, ...]) -> tuple[Member, ...]:
-    """The members, with those that do not answer this one as unreachable."""
+    """Return the members, marking each that does not respond to this node as unreachable."""
 
     async def asked(member: Member) -> Member:
         if member.name == core.node or await _answers(core, member.name):

@@ -1,4 +1,4 @@
-"""VmImageService: the records of images, and whether their content is sound."""
+"""Implements the VmImageService methods that apply, get, list, delete and verify images."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from blixard.state.cluster import ClusterState
 
 
 class ImageService:
-    """Images of this node's store and their replicated records."""
+    """The handlers for image records and for their files in this node's store."""
 
     def __init__(self, arrivals: Arrivals) -> None:
         self._arrivals = arrivals
@@ -48,7 +48,7 @@ class ImageService:
     async def verify_vm_image(
         self, ctx: Request, request: r.VerifyVmImageRequest
     ) -> AsyncIterator[r.VerifyProgress]:
-        """Hash this node's file of an image again, telling how far it is."""
+        """Verify this node's replica of an image against its hash, and stream the progress."""
         record = ctx.core.state.images.get(f"{request.name}:{request.version}")
         if record is None:
             raise BlixardError(
@@ -65,7 +65,7 @@ class ImageService:
         async with aclosing(items):
             async for item in items:
                 if isinstance(item, Finished):
-                    # Not what was found: an import may have replaced the file meanwhile.
+                    # Query the store again, because an import may have replaced the file meanwhile.
                     sound = await ctx.core.images.is_sound(record.sha256)
                     await ctx.core.image_health.report(record.sha256, damaged=not sound)
                     yield r.VerifyProgress(
@@ -77,7 +77,7 @@ class ImageService:
     async def apply_vm_image(
         self, ctx: Request, request: r.ApplyVmImageRequest
     ) -> r.ApplyVmImageReply:
-        """A record as declared, if its bytes are here or it is to be absent."""
+        """Bring an image record to the declared state, or reply that the content is needed."""
         key = f"{request.name}:{request.version}"
         if (known := ctx.repeated()) is not None:
             return _applied(ctx.core, key, memo_of(known), True)
@@ -102,7 +102,7 @@ class ImageService:
         elif not sums.sha512:
             stored = await content(ctx, sums.sha256)
             if self._no_upload(ctx, key):
-                stored = None  # how else the caller brings it is judged then
+                stored = None  # the caller must import it, and that call is authorized separately
         before = "" if old is None else views.image_text(old)
         if stored is None:
             after = wanted_text(request, sums)
@@ -145,7 +145,7 @@ class ImageService:
         return r.ApplyVmImageReply(changed=True, before=memo.before)
 
     async def get_vm_image(self, ctx: Request, request: r.GetVmImageRequest) -> r.ImageReply:
-        """An image by name (newest version), name and version, or content."""
+        """Return an image by name (its newest version), by name and version, or by hash."""
         state = ctx.core.state
         if not request.name:
             record = state.image_by_content(request.sha256)
@@ -167,19 +167,21 @@ class ImageService:
     async def list_vm_images(
         self, ctx: Request, request: r.ListVmImagesRequest
     ) -> r.ListVmImagesReply:
-        """All images, or all versions of one, by name and age."""
+        """List all images, or all versions of one image, sorted by name and creation time."""
         state = ctx.core.state
         found = (
             record
             for record in state.images_sorted()
             if request.name in {"", record.name} and request.tenant in {"", record.owner}
         )
-        shown, token = page(found, request, lambda one: (one.name, one.created_at_ms, one.version))
+        shown, token = page(
+            found, request, lambda image: (image.name, image.created_at_ms, image.version)
+        )
         images = tuple(views.image(record, state) for record in shown)
         return r.ListVmImagesReply(images=images, next_page_token=token)
 
     async def delete_vm_image(self, ctx: Request, request: r.DeleteVmImageRequest) -> r.ImageReply:
-        """Forget an image, and its bytes when no other name has them."""
+        """Delete an image record, and its file unless another record has the same content."""
         old = ctx.core.state.images.get(f"{request.name}:{request.version}")
         image = Image() if old is None else views.image(old, ctx.core.state)
         memo = msgspec.msgpack.encode(image)

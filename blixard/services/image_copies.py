@@ -1,4 +1,4 @@
-"""The copies on one node: ListVmImageCopies, DropVmImageCopy."""
+"""Implements ListVmImageCopies and DropVmImageCopy, for the image replicas on one node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from blixard.state.replicas import users_on
 async def list_vm_image_copies(
     ctx: Request, request: r.ListVmImageCopiesRequest
 ) -> r.ListVmImageCopiesReply:
-    """What is in this node's store, of what the caller sees, and why."""
+    """List this node's image replicas that the caller can see, with the reason each is kept."""
     core = ctx.core
     check_here(core, request.node)
     known = contents(core.state)
@@ -36,19 +36,19 @@ async def list_vm_image_copies(
 
 
 async def drop_vm_image_copy(ctx: Request, request: r.DropVmImageCopyRequest) -> r.ImageReply:
-    """Remove this node's copy, if the cluster can do without it."""
+    """Remove this node's replica of an image, unless the cluster still needs it."""
     core = ctx.core
     check_here(core, request.node)
     image = find(core.state, request.name, request.version)
-    there = core.node in image.holders or await core.images.is_sound(image.sha256)
-    if there:
+    present = core.node in image.holders or await core.images.is_sound(image.sha256)
+    if present:
         await core.copies.give_up(image.sha256)
     image = core.state.images.get(image.key, image)
-    return r.ImageReply(image=views.image(image, core.state), changed=there)
+    return r.ImageReply(image=views.image(image, core.state), changed=present)
 
 
 async def whole_on(ask: Ask, sha256: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
-    """Those of some nodes that say that their copy of a content is whole."""
+    """Return the subset of `nodes` that report an intact replica of the content."""
 
     async def says_so(node: str) -> bool:
         try:
@@ -56,16 +56,16 @@ async def whole_on(ask: Ask, sha256: str, nodes: tuple[str, ...]) -> tuple[str, 
         except BlixardError:
             return False
         assert isinstance(reply, r.ListVmImageCopiesReply)
-        return any(one.sha256 == sha256 and not one.damaged for one in reply.copies)
+        return any(replica.sha256 == sha256 and not replica.damaged for replica in reply.copies)
 
     answers = await asyncio.gather(*map(says_so, nodes))
-    return tuple(node for node, whole in zip(nodes, answers, strict=True) if whole)
+    return tuple(node for node, intact in zip(nodes, answers, strict=True) if intact)
 
 
 def check_here(core: Core, node: str) -> None:
-    """Calls about another node have been sent there.
+    """Check that `node` is empty or this node; the router forwards calls for other nodes.
 
-    :raises BlixardError: NOT_FOUND where there is none of that name.
+    :raises BlixardError: NOT_FOUND if there is no such node; UNAVAILABLE for another node.
     """
     if node in {"", core.node}:
         return
@@ -85,7 +85,7 @@ async def _copy(core: Core, image: StoredImage, records: list[ImageRecord]) -> r
         since = 0
     return r.ImageCopy(
         sha256=image.sha256,
-        images=tuple(one.key for one in records),
+        images=tuple(record.key for record in records),
         allocated_bytes=image.allocated_bytes,
         since_ms=since,
         damaged=not await core.images.is_sound(image.sha256),
@@ -94,7 +94,7 @@ async def _copy(core: Core, image: StoredImage, records: list[ImageRecord]) -> r
 
 
 def _reason(state: ClusterState, node: str, records: list[ImageRecord]) -> str:
-    """Why a copy is on a node; '' where it may go."""
+    """Return why a node must keep a replica, or '' if the replica may be evicted."""
     sha256 = records[0].sha256
     if (vm := users_on(state, node).get(sha256)) is not None:
         return f"{user_named(state, vm)} needs it"

@@ -1,4 +1,4 @@
-"""VmImageService/ExportVmImage: the bytes of an image, to whoever may change images."""
+"""Implements ExportVmImage, which streams an image to a caller who may change images."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from blixard.services.core import Request
 async def export_vm_image(
     ctx: Request, request: r.ExportVmImageRequest
 ) -> AsyncIterator[r.ImageExtent]:
-    """The image in order; its SHA-256 is in the record, and the receiver's to check.
+    """Stream an image's extents in order. The client verifies the SHA-256 from the image record.
 
-    The image cannot be deleted meanwhile; a slow receiver holds back nobody else.
+    The file cannot be deleted during the export. A slow client does not block other callers.
     """
     images = ctx.core.images
     record = ctx.core.state.images.get(f"{request.name}:{request.version}")

@@ -1,7 +1,7 @@
-"""Whether this node's copies of images are whole, as the replicated state shows it.
+"""Reports the health of this node's image replicas to the replicated state.
 
-The store's own marks are the truth; the state follows them, at once where something is found and
-by `follow` where that failed.
+The image store's damage marks are authoritative. `report` updates the state as soon as damage is
+found or repaired, and `follow` catches up on reports that failed.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ _log = structlog.get_logger(__name__)
 
 
 class ImageHealth:
-    """Reports of one node.
+    """Reports the replica health of one node.
 
-    :param propose: commits a command of the node's own.
+    :param propose: commits a command on behalf of the node itself.
     """
 
     def __init__(
@@ -39,25 +39,25 @@ class ImageHealth:
         self._propose = propose
 
     async def report(self, sha256: str, *, damaged: bool) -> bool:
-        """Let the state say it of this node's copy; True where it said otherwise before.
+        """Record whether this node's replica is damaged. Return True if the state changed.
 
-        :raises BlixardError: where it cannot be committed now.
+        :raises BlixardError: if the report cannot be committed.
         """
-        said = {
+        recorded = {
             self._node in image.damaged_on
             for image in self._state().images.values()
             if image.sha256 == sha256 and self._node in image.holders
         }
-        if (not damaged) not in said:  # no record says the opposite
+        if (not damaged) not in recorded:  # no record needs to change
             return False
         outcome = await self._propose(
             c.ReportImage(sha256=sha256, node=self._node, damaged=damaged)
         )
-        # Refused: the last record was deleted meanwhile.
+        # A rejection means that the last record was deleted meanwhile.
         if outcome.code is None and damaged:
-            whole = sources(names_of(self._state(), sha256))
+            intact = sources(names_of(self._state(), sha256))
             remedy = (
-                f"it comes again from {', '.join(sorted(whole))}" if whole else "import it again"
+                f"it comes again from {', '.join(sorted(intact))}" if intact else "import it again"
             )
             _log.error("an image is damaged on this node", sha256=sha256, remedy=remedy)
         elif outcome.code is None:
@@ -65,9 +65,9 @@ class ImageHealth:
         return outcome.code is None
 
     async def follow(self) -> None:
-        """Report what the store knows of every image that this node is said to hold.
+        """Report the health of every replica that the state lists for this node.
 
-        :raises BlixardError: where the store cannot be looked at, or nothing be committed.
+        :raises BlixardError: if the store cannot be read or a report cannot be committed.
         """
         held = {
             image.sha256 for image in self._state().images.values() if self._node in image.holders

@@ -1,4 +1,4 @@
-"""How an image comes into the store and its record with it: by upload, from a file, from a URL."""
+"""Imports an image from an upload, a file on the node or a URL, and commits its record."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from blixard.services.importing import follow, last_item
 
 
 class ImageImports:
-    """VmImageService's methods that bring content here."""
+    """The VmImageService handlers that add content to this node's store."""
 
     def __init__(self, arrivals: Arrivals) -> None:
         self._arrivals = arrivals
@@ -82,7 +82,7 @@ class ImageImports:
     async def get_vm_image_upload(
         self, ctx: Request, request: r.GetVmImageUploadRequest
     ) -> r.GetVmImageUploadReply:
-        """How far the caller's own upload is here, or was when it was interrupted."""
+        """Return the progress of the caller's own upload, whether running or interrupted."""
         key = _upload_key(ctx, request)
         if (kept := await ctx.core.images.kept(key)) is not None:
             return r.GetVmImageUploadReply(kept_bytes=kept.size_bytes, kept_sha256=kept.sha256)
@@ -91,14 +91,14 @@ class ImageImports:
     async def share_vm_image(
         self, ctx: Request, request: r.ShareVmImageRequest
     ) -> AsyncIterator[r.ImportProgress]:
-        """Import a file of the node, telling how far it is several times a second."""
+        """Import a file on this node, and report progress several times per second."""
         sums = image_sources.expected(request)
         if (known := await self._known(ctx, request, sums)) is not None:
             yield last_item(known)
             return
         with fields(source="path"):
             async with self._arrivals.importing(), open_source(ctx.core, request.path) as fd:
-                facts = await in_thread(lambda: os.fstat(fd))  # its mount may hang
+                facts = await in_thread(lambda: os.fstat(fd))  # the mount may hang
                 items = follow(
                     lambda progress, stepped: ctx.core.images.import_fd(
                         fd,
@@ -110,19 +110,19 @@ class ImageImports:
                     name=f"import {request.path}",
                     total_bytes=facts.st_size,
                 )
-                async with aclosing(self._recorded(ctx, request, items)) as told:
-                    async for item in told:
+                async with aclosing(self._recorded(ctx, request, items)) as updates:
+                    async for item in updates:
                         yield item
 
     async def fetch_vm_image(
         self, ctx: Request, request: r.FetchVmImageRequest
     ) -> AsyncIterator[r.ImportProgress]:
-        """Import what a URL leads to, telling how far it is several times a second."""
+        """Import an image from a URL, and report progress several times per second."""
         sums = image_sources.expected(request, await _listed(ctx.core, request))
         if (known := await self._known(ctx, request, sums)) is not None:
             yield last_item(known)
             return
-        # A signed URL is another each time, and its file the same.
+        # Resume by checksum if possible, because a signed URL changes for the same file.
         key = _key(ctx, "fetch", str(sums) if sums else request.url)
         with fields(source="url", size="url"):
             async with self._arrivals.importing():
@@ -138,8 +138,8 @@ class ImageImports:
                     name=f"fetch {request.name}:{request.version}",
                     total_bytes=0,
                 )
-                async with aclosing(self._recorded(ctx, request, items)) as told:
-                    async for item in told:
+                async with aclosing(self._recorded(ctx, request, items)) as updates:
+                    async for item in updates:
                         yield item
 
     async def _recorded(
@@ -148,7 +148,7 @@ class ImageImports:
         request: ImportRequest,
         items: AsyncGenerator[r.ImportProgress | StoredImage, None],
     ) -> AsyncGenerator[r.ImportProgress, None]:
-        """Pass on the progress of an import and record what it stored."""
+        """Yield an import's progress, and commit the record for the stored image."""
         async with aclosing(items):
             async for item in items:
                 if isinstance(item, StoredImage):
@@ -159,9 +159,9 @@ class ImageImports:
     async def _known(
         self, ctx: Request, request: ImportRequest, sums: Checksums
     ) -> r.ImageReply | None:
-        """The reply that needs no bytes: a repeated request, or the name has this content already.
+        """Return a reply if no transfer is needed: for a retry, or if the image has this content.
 
-        Under a new name the source counts: its bytes are read, and have to have the hash.
+        For a new name or version, the source is always read and must match the checksum.
         """
         outcome = ctx.repeated()
         record = ctx.core.state.images.get(f"{request.name}:{request.version}")
@@ -196,7 +196,7 @@ class ImageImports:
         async with ctx.core.copies.keep(stored.sha256):
             outcome = await ctx.commit(lambda state: decide_put(state, record))
         healed = await ctx.core.image_health.report(stored.sha256, damaged=False)
-        # It may have been deleted again in the meantime.
+        # The image may have been deleted again in the meantime.
         image = ctx.core.state.images.get(record.key, record)
         return r.ImageReply(
             image=views.image(image, ctx.core.state),
@@ -208,35 +208,38 @@ class ImageImports:
     async def _as_before(
         self, ctx: Request, request: ImportRequest, stored: StoredImage, source: SourceFile
     ) -> StoredImage:
-        """What the name has, where the same file gave other bytes then: by another qemu-img, or
-        since an older version took it for a raw disk.
+        """Return the existing content if the same source file produced different bytes earlier.
+
+        This happens with another qemu-img version, or if an older release treated the file as raw.
         """
         old = ctx.core.state.images.get(f"{request.name}:{request.version}")
         if old is None or old.sha256 == stored.sha256 or old.made_of.sha256 != source.sha256:
             return stored
-        if (there := await content(ctx, old.sha256)) is None:
+        if (existing := await content(ctx, old.sha256)) is None:
             return stored
         await self._arrivals.forgotten()
         return replace(
-            there, source=replace(old.made_of, sha512=source.sha512) if source.sha512 else None
+            existing, source=replace(old.made_of, sha512=source.sha512) if source.sha512 else None
         )
 
 
 def _elsewhere(ctx: Request, request: ImportRequest, record: ImageRecord) -> r.ImageReply | None:
-    """The reply where other nodes have the image, to who could not ask ApplyVmImage first: only
-    this node has read the list with its checksum. Whoever else imports it here means a copy here.
+    """Return a no-change reply if other nodes have the image and its checksum came from a URL.
+
+    Such a caller could not check with ApplyVmImage first, because only the node reads the checksum
+    list. Any other import of an existing image is a request for a replica on this node.
     """
-    is_whole = bool({*record.holders} - {*record.damaged_on, ctx.core.node})
+    has_intact_replica = bool({*record.holders} - {*record.damaged_on, ctx.core.node})
     same = request.metadata in ({}, record.metadata) and request.tenant in {"", record.owner}
-    if image_sources.list_url(request) and is_whole and same:
+    if image_sources.list_url(request) and has_intact_replica and same:
         return r.ImageReply(image=views.image(record, ctx.core.state))
     return None
 
 
 def _key(ctx: Request, way: str, what: str) -> str:
-    """Under which an interrupted import is kept: nobody goes on with another's."""
-    who = ctx.call.principal
-    return "\0".join((who.describe(), *who.tenants, way, what))
+    """Return the key for resuming an import. It includes the caller, so others cannot resume it."""
+    principal = ctx.call.principal
+    return "\0".join((principal.describe(), *principal.tenants, way, what))
 
 
 def _upload_key(ctx: Request, request: r.UploadVmImageRequest | r.GetVmImageUploadRequest) -> str:
@@ -244,7 +247,7 @@ def _upload_key(ctx: Request, request: r.UploadVmImageRequest | r.GetVmImageUplo
 
 
 async def _beginning(core: Core, key: str, request: r.UploadVmImageRequest) -> Kept | None:
-    """What an upload goes on with. :raises BlixardError: where that is not here."""
+    """Return the partial upload to resume. :raises BlixardError: if this node does not have it."""
     if not request.offset_bytes:
         return None
     kept = await core.images.kept(key)
@@ -257,18 +260,18 @@ async def _beginning(core: Core, key: str, request: r.UploadVmImageRequest) -> K
 
 
 async def _listed(core: Core, request: r.FetchVmImageRequest) -> str | None:
-    """The list of checksums at the address that a request gives, if it gives one."""
+    """Download the checksum list, if the request gives a URL for it."""
     if not (address := image_sources.list_url(request)):
         return None
-    is_its = same_origin(parse_url(address), parse_url(request.url))
-    headers = image_sources.headers(request) if is_its else {}
+    is_same_origin = same_origin(parse_url(address), parse_url(request.url))
+    headers = image_sources.headers(request) if is_same_origin else {}
     with fields(url="checksum"):
         data = await core.fetcher.read(address, headers, max_bytes=checksums.TEXT_BYTES_MAX)
     return checksums.decoded(data)
 
 
 async def _warnings(core: Core, request: ImportRequest, stored: StoredImage) -> tuple[str, ...]:
-    """What was done as it was asked for, and may not have been meant."""
+    """Return warnings about options that were honoured but may be unintended."""
     found = []
     if (
         isinstance(request, r.FetchVmImageRequest)
@@ -286,7 +289,7 @@ async def _warnings(core: Core, request: ImportRequest, stored: StoredImage) -> 
 
 @contextmanager
 def fields(**names: str) -> Iterator[None]:
-    """Name the request's fields in errors of the store, which knows them under other names."""
+    """Translate the field names in the image store's errors to the request's field names."""
     try:
         yield
     except BlixardError as error:
@@ -296,7 +299,7 @@ def fields(**names: str) -> Iterator[None]:
 
 @asynccontextmanager
 async def open_source(core: Core, path: str) -> AsyncIterator[int]:
-    """A file of the node to import, open for reading. :raises BlixardError: see `open_beneath`."""
+    """Open a file on this node for import. :raises BlixardError: see `open_beneath`."""
     fd = await in_thread(lambda: open_beneath(core.import_dirs, path), undo=os.close)
     try:
         yield fd
@@ -305,16 +308,16 @@ async def open_source(core: Core, path: str) -> AsyncIterator[int]:
 
 
 async def content(ctx: Request, sha256: str) -> StoredImage | None:
-    """What this node has of that content, if the caller sees an image of it.
+    """Return the stored image with this hash, if the caller may see an image with that content.
 
-    To know a hash is not to have the bytes: whoever sees none, or may see none by the policies, has
-    to send them.
+    Knowing a hash must not grant access to the data. A caller whose tenants or policies hide all
+    such images has to upload the content.
     """
     named = ctx.core.state.images_of_content(sha256)
     if not named and ctx.call.principal.tenants:
         return None
     about = (Resource(kind="image", name=image.key, tenant=image.owner) for image in named)
-    if named and all(ctx.forbidden(SEE_IMAGE, one) for one in about):
+    if named and all(ctx.forbidden(SEE_IMAGE, resource) for resource in about):
         return None
     return await ctx.core.images.get(sha256)
 

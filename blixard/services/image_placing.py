@@ -1,4 +1,4 @@
-"""Where images are to be: prefetching, pinning, numbers of copies, and the cluster's rules."""
+"""Controls the distribution of images: prefetching, pinning, replica counts and cluster rules."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from blixard.state.replicas import selects
 
 
 async def prefetch_vm_image(ctx: Request, request: r.PrefetchVmImageRequest) -> r.ImageReply:
-    """Order copies; a node that has one needs no order."""
+    """Request or cancel a prefetch. Nodes that already have a replica are skipped."""
 
     def change(state: ClusterState, image: ImageRecord) -> Placing:
         old = image.placed
@@ -34,7 +34,7 @@ async def prefetch_vm_image(ctx: Request, request: r.PrefetchVmImageRequest) -> 
 
 
 async def pin_vm_image(ctx: Request, request: r.PinVmImageRequest) -> r.ImageReply:
-    """Pin copies, or let go of pins."""
+    """Pin an image to nodes, or remove pins."""
 
     def change(state: ClusterState, image: ImageRecord) -> Placing:
         old, on = image.placed, set(request.on)
@@ -46,7 +46,7 @@ async def pin_vm_image(ctx: Request, request: r.PinVmImageRequest) -> r.ImageRep
 
 
 async def replicate_vm_image(ctx: Request, request: r.ReplicateVmImageRequest) -> r.ImageReply:
-    """Say how many copies there are to be at least."""
+    """Set the minimum number of replicas of an image."""
 
     def change(state: ClusterState, image: ImageRecord) -> Placing:
         return replace(image.placed, replicas=possible(state, request.replicas))
@@ -55,12 +55,12 @@ async def replicate_vm_image(ctx: Request, request: r.ReplicateVmImageRequest) -
 
 
 async def get_image_rules(ctx: Request, request: r.GetImageRulesRequest) -> r.ImageRulesReply:
-    """The rules for images that say nothing else."""
+    """Return the cluster's default rules for images."""
     return r.ImageRulesReply(rules=ctx.core.state.image_rules)
 
 
 async def set_image_rules(ctx: Request, request: r.SetImageRulesRequest) -> r.ImageRulesReply:
-    """Change the rules that are named."""
+    """Change the image rules named in the update mask."""
     given = {name: getattr(request.rules, name) for name in request.update_mask}
 
     def decide(state: ClusterState) -> Decision:
@@ -76,9 +76,9 @@ async def set_image_rules(ctx: Request, request: r.SetImageRulesRequest) -> r.Im
 def declared(
     state: ClusterState, image: ImageRecord, given: Placing | None, mask: Iterable[str]
 ) -> Placing:
-    """Where an image is to be when the fields that the mask names are as given.
+    """Return an image's placement with the masked fields taken from `given`.
 
-    :raises BlixardError: where it cannot be there.
+    :raises BlixardError: if the placement cannot be satisfied.
     """
     wanted = given or Placing()
     values = {name: getattr(wanted, name) for name in mask}
@@ -93,12 +93,12 @@ def declared(
 
 
 def ordered(state: ClusterState, image: ImageRecord, on: Iterable[str]) -> tuple[str, ...]:
-    """Orders to prefetch, without those that are carried out."""
+    """Return the prefetch selectors, without the nodes that already have the image."""
     return tuple(sorted({*on} - sources_of_image(state, image)))
 
 
 def possible(state: ClusterState, replicas: int, field: str = "replicas") -> int:
-    """The number itself. :raises BlixardError: where there are not so many nodes."""
+    """Return `replicas` unchanged. :raises BlixardError: if the cluster has too few nodes."""
     if replicas > len(state.nodes):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -128,7 +128,7 @@ async def _place(
 
 
 def find(state: ClusterState, name: str, version: str) -> ImageRecord:
-    """An image by name and version. :raises BlixardError: NOT_FOUND."""
+    """Return an image by name and version. :raises BlixardError: NOT_FOUND."""
     image = state.images.get(f"{name}:{version}")
     if image is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no image {name}:{version}", field="name")
@@ -136,14 +136,18 @@ def find(state: ClusterState, name: str, version: str) -> ImageRecord:
 
 
 def _known(state: ClusterState, on: tuple[str, ...], field: str = "on") -> tuple[str, ...]:
-    """The same nodes. A name has to be one; a label may be for nodes to come."""
-    for one in on:
-        known = "=" in one or one == "*" or any(selects((one,), n) for n in state.nodes.values())
+    """Return the selectors after checking that named nodes exist. A label may match no node yet."""
+    for selector in on:
+        known = (
+            "=" in selector
+            or selector == "*"
+            or any(selects((selector,), node) for node in state.nodes.values())
+        )
         if not known:
             names = ", ".join(sorted(state.nodes))
             raise BlixardError(
                 Code.NOT_FOUND,
-                f"there is no node {one} (nodes: {names}); for a label write KEY=VALUE",
+                f"there is no node {selector} (nodes: {names}); for a label write KEY=VALUE",
                 field=field,
             )
     return on
@@ -152,13 +156,17 @@ def _known(state: ClusterState, on: tuple[str, ...], field: str = "on") -> tuple
 def _able(
     state: ClusterState, image: ImageRecord, on: tuple[str, ...], field: str = "on"
 ) -> tuple[str, ...]:
-    """As `_known`, for nodes that are to have the image. A label passes by those that cannot."""
+    """Like `_known`, but also reject a named node that cannot fetch the image."""
     have = sources_of_image(state, image)
-    for one in _known(state, on, field):
-        if one in state.nodes and one not in have and not state.nodes[one].shares_images:
+    for selector in _known(state, on, field):
+        if (
+            selector in state.nodes
+            and selector not in have
+            and not state.nodes[selector].shares_images
+        ):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"node {one} fetches no images: p2p.enable_image_sharing is false there",
+                f"node {selector} fetches no images: p2p.enable_image_sharing is false there",
                 field=field,
             )
     return on

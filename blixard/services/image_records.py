@@ -1,4 +1,4 @@
-"""What an image's record is to be, going by what a caller says and what there is. Pure."""
+"""Derives an image record from a request and the current state. Does no I/O."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ImportRequest = r.UploadVmImageRequest | r.ShareVmImageRequest | r.FetchVmImageR
 
 
 class ApplyMemo(Value, frozen=True):
-    """What ApplyVmImage keeps with its result."""
+    """The data that ApplyVmImage stores with its result, so that a retry gets the same reply."""
 
     before: str
     after: str
@@ -35,7 +35,7 @@ def image_record(
     request: ImportRequest | r.ApplyVmImageRequest,
     stored: StoredImage,
 ) -> ImageRecord:
-    """The record of an image that this node has just got, or had already."""
+    """Return the record for an image in this node's store."""
     return ImageRecord(
         name=request.name,
         version=request.version,
@@ -52,64 +52,64 @@ def image_record(
 
 
 def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetType:
-    """The manifest's digest as the record is to have it, where all members know of manifests."""
+    """Return the manifest digest for the record; UNSET unless all nodes support manifests."""
     digest = digest_at_level(stored.manifest_digest, state.level)
     return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
 
 
 def _tenant(ctx: Request, request: ImportRequest | r.ApplyVmImageRequest) -> str | UnsetType:
-    """The tenant that the record is to have; UNSET where it keeps the one that it has."""
-    there = f"{request.name}:{request.version}" in ctx.core.state.images
-    if there and not request.tenant:
+    """Return the tenant for the record, or UNSET to keep its current tenant."""
+    exists = f"{request.name}:{request.version}" in ctx.core.state.images
+    if exists and not request.tenant:
         return UNSET
     new = ctx.new_owner()
     return request.tenant or new
 
 
 def leaves_shared(request: Value, state: ClusterState) -> bool:
-    """Whether a call asks for the bytes of a shared image, or declares one just as it is.
+    """Return whether a call exports a shared image, or declares it exactly as it already is.
 
-    Nothing changes by that, so that those may do it, too, who cannot change shared images: what
-    they have listed or exported can be put back.
+    Neither changes anything, so both are allowed for callers who cannot change shared images. Such
+    callers can then apply the declarations that they listed or exported earlier.
     """
     if isinstance(request, r.ExportVmImageRequest):
-        there = state.images.get(f"{request.name}:{request.version}")
-        return there is not None and there.owner == SHARED
+        existing = state.images.get(f"{request.name}:{request.version}")
+        return existing is not None and existing.owner == SHARED
     return isinstance(request, r.ApplyVmImageRequest) and shared_as_it_is(request, state)
 
 
 def shared_as_it_is(request: r.ApplyVmImageRequest, state: ClusterState) -> bool:
-    """Whether a shared image is declared just as it is."""
-    there = state.images.get(f"{request.name}:{request.version}")
-    if request.absent or there is None or there.owner != SHARED:
+    """Return whether the request declares a shared image exactly as it already is."""
+    existing = state.images.get(f"{request.name}:{request.version}")
+    if request.absent or existing is None or existing.owner != SHARED:
         return False
     try:
-        if not is_made_of(there, image_sources.expected(request)):
+        if not is_made_of(existing, image_sources.expected(request)):
             return False
-    except BlixardError:  # asked before the request is checked, too
+    except BlixardError:  # this also runs before the request is validated
         return False
-    wanted, placed = request.placing or Placing(), there.placed
+    wanted, placed = request.placing or Placing(), existing.placed
     return (
         request.tenant in {"", SHARED}
-        and request.metadata in ({}, there.metadata)
+        and request.metadata in ({}, existing.metadata)
         and all(_same(getattr(wanted, f), getattr(placed, f)) for f in request.placing_mask)
     )
 
 
 def _same(wanted: int | tuple[str, ...], placed: int | tuple[str, ...]) -> bool:
-    """Equal, in whatever order."""
+    """Return whether two values are equal, ignoring the order of tuples."""
     if isinstance(wanted, int) or isinstance(placed, int):
         return wanted == placed
     return set(wanted) == set(placed)
 
 
 def memo_of(outcome: Outcome) -> ApplyMemo:
-    """What was kept with a result of ApplyVmImage."""
+    """Return the memo stored with an ApplyVmImage result."""
     return msgspec.msgpack.decode(outcome.memo, type=ApplyMemo)
 
 
 def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None = None) -> Decision:
-    """Bind a name to a content, or change what else its record says.
+    """Decide to create an image record, or to update its metadata, tenant, source or holders.
 
     :raises BlixardError: as `check_same_content`.
     """
@@ -133,7 +133,7 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
 
 
 def decide_place(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> Decision:
-    """Where an image that exists is to be; a new one's record says it itself."""
+    """Decide to change an existing image's placement. A new record includes its placement."""
     old = state.images.get(record.key)
     if old is None or old.placed == record.placed:
         return Decision(body=None)
@@ -142,26 +142,26 @@ def decide_place(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> D
 
 
 def kept(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
-    """What a caller leaves out stays as it is."""
+    """Return the new record, with omitted fields taken from the old record."""
     if old is None:
         return new
     tenant = old.tenant if new.tenant is UNSET else new.tenant
     metadata = new.metadata or old.metadata
     placing = old.placing if new.placing is UNSET else new.placing
-    # One content may be published in several files: the first stays, but for one with a SHA-512.
-    says_more = old.source is UNSET or (new.made_of.sha512 and not old.made_of.sha512)
-    source = new.source if says_more else old.source
+    # Several source files can have the same content. Keep the first, unless the new adds a SHA-512.
+    use_new_source = old.source is UNSET or (new.made_of.sha512 and not old.made_of.sha512)
+    source = new.source if use_new_source else old.source
     return replace(new, metadata=metadata, tenant=tenant, placing=placing, source=source)
 
 
 def same_content(state: ClusterState, new: ImageRecord) -> str:
-    """The image whose content a new one has too, as ``NAME:VERSION``; '' where that is new."""
-    there = None if new.key in state.images else state.image_by_content(new.sha256)
-    return "" if there is None else there.key
+    """Return ``NAME:VERSION`` of an existing image with a new image's content, or ''."""
+    existing = None if new.key in state.images else state.image_by_content(new.sha256)
+    return "" if existing is None else existing.key
 
 
 def check_same_content(record: ImageRecord, sha256: str) -> None:
-    """:raises BlixardError: ALREADY_EXISTS where the name is bound to another content."""
+    """Raise ALREADY_EXISTS if the image's name and version are bound to different content."""
     if record.sha256 != sha256:
         raise BlixardError(
             Code.ALREADY_EXISTS,
@@ -172,14 +172,14 @@ def check_same_content(record: ImageRecord, sha256: str) -> None:
 
 
 def is_made_of(record: ImageRecord, sums: Checksums) -> bool:
-    """Whether checksums are known to be those of an image, or of the file that it was made of."""
+    """Return whether the checksums are known to match an image or its source file."""
     source = record.made_of
     known = sums.sha256 in {"", record.sha256, source.sha256} and sums.sha512 in {"", source.sha512}
     return bool(sums) and known
 
 
 def check_same_source(record: ImageRecord, sums: Checksums) -> None:
-    """:raises BlixardError: ALREADY_EXISTS where the name is known to stand for another file."""
+    """Raise ALREADY_EXISTS if the image is known to come from a different source file."""
     source = record.made_of
     if sums.sha256 not in {"", record.sha256, source.sha256}:
         if not source.form:
@@ -198,7 +198,7 @@ def check_same_source(record: ImageRecord, sums: Checksums) -> None:
 
 
 def wanted_text(request: r.ApplyVmImageRequest, sums: Checksums) -> str:
-    """An image as it is declared, as YAML, before its content is here."""
+    """Return the declared image as YAML, for use before its content is stored."""
     placing = request.placing or Placing()
     return yaml_text.dump(
         {
@@ -207,6 +207,6 @@ def wanted_text(request: r.ApplyVmImageRequest, sums: Checksums) -> str:
             **({"sha256": sums.sha256} if sums.sha256 else {"sha512": sums.sha512}),
             "size_bytes": request.size_bytes,
             "metadata": dict(sorted(request.metadata.items())),
-            **{name: said for name in request.placing_mask if (said := getattr(placing, name))},
+            **{name: value for name in request.placing_mask if (value := getattr(placing, name))},
         }
     )

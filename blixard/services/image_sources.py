@@ -1,4 +1,4 @@
-"""What a request says of an image's source: its checksums, and how to log in for it. Pure."""
+"""Parses and validates the checksums and credentials of an image's source. Does no I/O."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ _OWN_HEADERS = frozenset(
 
 
 def expected(request: Declaring, listed: str | None = None) -> Checksums:
-    """The hashes that the source is to have.
+    """Return the checksums that the source must have.
 
-    :param listed: what the address in `checksum` leads to, where that is one and was read.
+    :param listed: the downloaded checksum list, if `checksum` is a URL and has been read.
     :raises BlixardError: INVALID_ARGUMENT.
     """
     name = _file_name(request)
@@ -48,13 +48,13 @@ def expected(request: Declaring, listed: str | None = None) -> Checksums:
 
 
 def list_url(request: Declaring) -> str:
-    """Where the node is to read the source's checksum, or ''."""
+    """Return the URL of the checksum list that the node must download, or ''."""
     fetches = isinstance(request, r.FetchVmImageRequest) and checksums.is_url(request.checksum)
     return checksums.list_url(request.checksum) if fetches else ""
 
 
 def headers(request: r.FetchVmImageRequest) -> dict[str, str]:
-    """What the source's server is told beside the request."""
+    """Return the HTTP headers for the source's server, including basic authentication."""
     if not request.username and not request.password:
         return request.headers
     login = base64.b64encode(f"{request.username}:{request.password}".encode()).decode()
@@ -62,14 +62,14 @@ def headers(request: r.FetchVmImageRequest) -> dict[str, str]:
 
 
 def check_import(request: Declaring) -> None:
-    """:raises BlixardError: INVALID_ARGUMENT where the checksums cannot be read."""
+    """Raise INVALID_ARGUMENT if the checksums cannot be parsed."""
     if checksums.is_url(request.checksum) and not list_url(request):
         raise invalid("checksum", "only an import from a URL reads a list at an address")
     expected(request)
 
 
 def check_upload(request: r.UploadVmImageRequest) -> None:
-    """As `check_import`; an offset is that of an upload which can be gone on with."""
+    """Run `check_import`, and allow an offset only for a resumable upload."""
     check_import(request)
     if request.offset_bytes and not (request.resumable and request.offset_sha256):
         raise invalid("offset_bytes", "goes together with resumable and offset_sha256")
@@ -78,7 +78,7 @@ def check_upload(request: r.UploadVmImageRequest) -> None:
 
 
 def check_fetch(request: r.FetchVmImageRequest) -> None:
-    """As `check_import`; what nothing protects on its way needs a checksum."""
+    """Validate a fetch's checksums and credentials. Plain HTTP requires a checksum."""
     scheme = parse_url(request.url).scheme
     if address := list_url(request):
         if not address.lower().startswith("https:"):
@@ -104,7 +104,7 @@ def check_fetch(request: r.FetchVmImageRequest) -> None:
 
 
 def _check_headers(given: Mapping[str, str], field: str) -> None:
-    """No message repeats a value, or what may be one."""
+    """Validate HTTP headers. Errors never quote a value or malformed name, which may be secret."""
     if len(given) > HEADERS_MAX:
         raise invalid(field, f"{len(given)} are too many: at most {HEADERS_MAX}")
     for name, value in given.items():
@@ -133,7 +133,7 @@ def _file_name(request: Declaring) -> str:
 
 
 CHECKSUM = Rule(_at_most(checksums.TEXT_BYTES_MAX).check, {"pattern": "^$|[0-9A-Fa-f]{64}|://"})
-"""Its text is read together with the request's other fields: see `check_import`."""
+"""Checks only the length. `check_import` parses the text together with the other fields."""
 LOGIN = {
     "username": _at_most(SECRET_BYTES_MAX),
     "password": _at_most(SECRET_BYTES_MAX),

@@ -1,6 +1,6 @@
-"""Images on their way, over the whole cluster: each node knows of those that come to it.
+"""Lists, watches and cancels image transfers. Each node knows only its own incoming transfers.
 
-What is due and has not begun is said too, with the reason: that follows from the state alone.
+The list also includes pending transfers with their reasons, which are derived from the state.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from blixard.services.image_placing import find
 from blixard.state.cluster import ClusterState
 
 LOOK_SECONDS = 0.5
-"""How often a watched transfer is looked at: it moves all the time."""
+"""The polling interval for watching transfers, whose progress changes continuously."""
 
 ALL_EVERY = 10
-"""Nodes to which nothing comes are asked at every tenth look alone: there may be a thousand."""
+"""Idle nodes are queried only on every tenth poll, because there may be a thousand nodes."""
 
 SIGN_OF_LIFE_SECONDS = 20.0
 _ENDED = {TransferPhase.DONE, TransferPhase.FAILED, TransferPhase.CANCELLED}
@@ -36,31 +36,31 @@ _ENDED = {TransferPhase.DONE, TransferPhase.FAILED, TransferPhase.CANCELLED}
 async def list_image_transfers(
     ctx: Request, request: r.ListImageTransfersRequest
 ) -> r.ImageTransfersReply:
-    """Those that the caller sees; each other node is asked for its own."""
+    """List the transfers that the caller can see, querying each node for its own."""
     return await _Listing(ctx.core, request).look()
 
 
 async def watch_image_transfers(
     ctx: Request, request: r.WatchImageTransfersRequest
 ) -> AsyncGenerator[r.ImageTransfersReply, None]:
-    """At once, whenever something has changed, and now and then as a sign of life."""
+    """Stream the transfers immediately, after every change, and periodically as a keepalive."""
     wanted = r.ListImageTransfersRequest(
         name=request.name, version=request.version, node=request.node
     )
     clock = asyncio.get_running_loop().time
-    listing, last, told = _Listing(ctx.core, wanted), None, 0.0
+    listing, last, sent_at = _Listing(ctx.core, wanted), None, 0.0
     until = clock() + request.timeout_seconds if request.timeout_seconds else float("inf")
     earlier: frozenset[tuple[str, int]] | None = None
     while True:
         now = await listing.look()
         failed = failures(now)
-        # Those of an order before this call are tried again.
+        # Ignore failures from before this call, because those transfers are retried.
         earlier = failed if earlier is None else earlier
-        due = any(one.reason for one in now.transfers)
+        due = any(transfer.reason for transfer in now.transfers)
         over = (request.until_done and (not due or failed > earlier)) or clock() >= until
-        if now != last or over or clock() - told > SIGN_OF_LIFE_SECONDS:
+        if now != last or over or clock() - sent_at > SIGN_OF_LIFE_SECONDS:
             yield now
-            last, told = now, clock()
+            last, sent_at = now, clock()
         if over:
             return
         await asyncio.sleep(min(LOOK_SECONDS, max(0.0, until - clock())))
@@ -69,28 +69,28 @@ async def watch_image_transfers(
 async def cancel_image_transfer(
     ctx: Request, request: r.CancelImageTransferRequest
 ) -> r.CancelImageTransferReply:
-    """End a transfer to this node."""
+    """Cancel a transfer to this node."""
     core = ctx.core
     check_here(core, request.node)
     sha256 = find(core.state, request.name, request.version).sha256
     mover = core.mover()
-    running = {one.sha256 for one in mover.transfers() if one.phase not in _ENDED}
+    running = {transfer.sha256 for transfer in mover.transfers() if transfer.phase not in _ENDED}
     if sha256 in running:
         await mover.cancel(sha256)
     return r.CancelImageTransferReply(changed=sha256 in running)
 
 
 def failures(seen: r.ImageTransfersReply) -> frozenset[tuple[str, int]]:
-    """The transfers that ended without the image that is due: to whom, and since when."""
+    """Return the node and start time of each needed transfer that failed or was cancelled."""
     return frozenset(
-        (one.node, one.started_at_ms)
-        for one in seen.transfers
-        if one.reason and one.phase in _ENDED - {TransferPhase.DONE}
+        (transfer.node, transfer.started_at_ms)
+        for transfer in seen.transfers
+        if transfer.reason and transfer.phase in _ENDED - {TransferPhase.DONE}
     )
 
 
 class _Listing:
-    """What one caller wants to see, looked at any number of times."""
+    """One caller's query for transfers, which can be polled repeatedly."""
 
     def __init__(self, core: Core, request: r.ListImageTransfersRequest) -> None:
         if request.node and request.node not in core.state.nodes:
@@ -107,41 +107,43 @@ class _Listing:
         self._answers: dict[str, tuple[r.ImageTransfer, ...] | None] = {}
 
     async def look(self) -> r.ImageTransfersReply:
-        """What moves, and then what is due."""
+        """Return the transfers that have started, followed by the pending transfers."""
         state = self._core.state
         nodes = [self._request.node] if self._request.node else sorted(state.nodes)
         await self._follow(state, nodes)
         answers = await self._answered(nodes)
         moving = {
-            (one.node, one.sha256): one
+            (transfer.node, transfer.sha256): transfer
             for answer in answers.values()
-            for one in answer or ()
-            if one.image in state.images
+            for transfer in answer or ()
+            if transfer.image in state.images
         }
         known = contents(state)
         found = [
-            replace(one, reason=self._due[key].reason if key in self._due else "")
-            for key, one in moving.items()
+            replace(transfer, reason=self._due[key].reason if key in self._due else "")
+            for key, transfer in moving.items()
         ]
         for key, want in self._due.items():
-            image = next((one for one in known.get(want.sha256, ()) if self._matches(one)), None)
+            image = next(
+                (record for record in known.get(want.sha256, ()) if self._matches(record)), None
+            )
             if image is not None and key not in moving:
                 found.append(_waiting(key[0], image, want))
-        silent = tuple(node for node, said in answers.items() if said is None)
+        silent = tuple(node for node, transfers in answers.items() if transfers is None)
         return r.ImageTransfersReply(transfers=tuple(found), silent=silent)
 
     async def _answered(self, nodes: list[str]) -> dict[str, tuple[r.ImageTransfer, ...] | None]:
-        """What moves to each node; None where it does not answer."""
+        """Return the transfers to each node; None for a node that does not respond."""
         busy = {self._core.node, *(node for node, _ in self._due)}
-        busy.update(one for one, said in self._answers.items() if said)
-        asked = nodes if self._looks % ALL_EVERY == 0 else [one for one in nodes if one in busy]
+        busy.update(name for name, transfers in self._answers.items() if transfers)
+        asked = nodes if self._looks % ALL_EVERY == 0 else [name for name in nodes if name in busy]
         self._looks += 1
         known = dict(zip(asked, await asyncio.gather(*map(self._ask, asked)), strict=True))
-        self._answers = {one: known.get(one, self._answers.get(one, ())) for one in nodes}
+        self._answers = {name: known.get(name, self._answers.get(name, ())) for name in nodes}
         return self._answers
 
     async def _follow(self, state: ClusterState, nodes: list[str]) -> None:
-        """Find what is due again, if that can have changed: there may be many nodes and images."""
+        """Recompute the pending transfers only if their inputs changed, because that is costly."""
         tables = (state.images, state.nodes, state.launches, state.image_rules)
         if self._tables and all(a is b for a, b in zip(tables, self._tables, strict=True)):
             return
@@ -151,7 +153,7 @@ class _Listing:
         )
 
     async def _ask(self, node: str) -> tuple[r.ImageTransfer, ...] | None:
-        """What moves to a node; None where it does not answer."""
+        """Return the transfers to a node, or None if it does not respond."""
         if node == self._core.node:
             return (*self._here(), *await self._without_room())
         if self._core.state.nodes.get(node) is None:
@@ -164,7 +166,9 @@ class _Listing:
             return None
         assert isinstance(reply, r.ImageTransfersReply)
         return tuple(
-            one for one in reply.transfers if one.started_at_ms or one.sources or one.problem
+            transfer
+            for transfer in reply.transfers
+            if transfer.started_at_ms or transfer.sources or transfer.problem
         )
 
     def _here(self) -> Iterator[r.ImageTransfer]:
@@ -175,9 +179,11 @@ class _Listing:
                 yield _view(self._core.node, image, transfer)
 
     async def _without_room(self) -> list[r.ImageTransfer]:
-        """What is due here and cannot begin, since the images have no room for it."""
+        """Return the pending transfers to this node that are blocked by a lack of disk space."""
         core, known = self._core, contents(self._core.state)
-        moving = {one.sha256 for one in core.mover().transfers() if one.phase not in _ENDED}
+        moving = {
+            transfer.sha256 for transfer in core.mover().transfers() if transfer.phase not in _ENDED
+        }
         due = [want for (node, _), want in self._due.items() if node == core.node]
         if not (due := [want for want in due if want.sha256 not in moving]):
             return []
@@ -194,7 +200,7 @@ class _Listing:
 
 
 def no_room(node: str, lacking_bytes: int, want: Want) -> str:
-    """Why an image cannot begin to come, for people."""
+    """Return the message for a transfer that cannot start for lack of disk space."""
     limit = (
         f"; a prefetch fills the image store to {CALM_PERCENT}% at most"
         if want.priority is Priority.PREFETCH
@@ -235,13 +241,13 @@ def _view(node: str, image: ImageRecord, transfer: Transfer) -> r.ImageTransfer:
         started_at_ms=transfer.started_at_ms,
         sources=tuple(
             r.ImageSource(
-                node=one.node,
-                carrier=one.carrier,
-                bytes=one.bytes,
-                bytes_per_second=one.bytes_per_second,
-                problem=one.problem,
+                node=source.node,
+                carrier=source.carrier,
+                bytes=source.bytes,
+                bytes_per_second=source.bytes_per_second,
+                problem=source.problem,
             )
-            for one in transfer.sources
+            for source in transfer.sources
         ),
         problem=transfer.problem,
     )

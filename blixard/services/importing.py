@@ -1,4 +1,4 @@
-"""Work on images under way as a stream of progress."""
+"""Turns a long-running image task into a stream of progress updates."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Finished(Generic[T]):
-    """The last item of `watched`: what the work gave."""
+    """The last item of `watched`, which holds the task's result."""
 
     result: T
 
@@ -34,13 +34,13 @@ class Finished(Generic[T]):
 async def watched(
     start: Callable[[Progress], Coroutine[Any, Any, T]], *, name: str, total_bytes: int
 ) -> AsyncGenerator[tuple[int, int] | Finished[T], None]:
-    """Run work that tells its progress; bytes done and in all several times a second.
+    """Run a task, yield (bytes done, total bytes) several times per second, then its result.
 
-    Closing the generator cancels the work and waits for its end.
+    Closing the generator cancels the task and waits for it to end.
 
-    :param start: begins the work, which reports to the callback it is given.
-    :param total_bytes: what there is to do, as far as is known; 0 for unknown.
-    :raises BlixardError: the work's.
+    :param start: starts the task, which reports progress to the callback it is given.
+    :param total_bytes: the expected total, or 0 if unknown.
+    :raises BlixardError: the task's error.
     """
     done = (0, total_bytes)
 
@@ -66,7 +66,7 @@ async def follow(
     name: str,
     total_bytes: int,
 ) -> AsyncGenerator[r.ImportProgress | StoredImage, None]:
-    """Run an import as `watched` does; what is stored is the last item."""
+    """Run an import with `watched`. The last item is the stored image."""
     step = ""
 
     def started(progress: Progress) -> Coroutine[Any, Any, StoredImage]:
@@ -88,12 +88,12 @@ async def follow(
 
 
 def progress_item(phase: ImportPhase, done: tuple[int, int]) -> r.ImportProgress:
-    """An item of the stream: phase, and bytes done and in all."""
+    """Return a progress item for a phase and (bytes done, total bytes)."""
     return r.ImportProgress(phase=phase, done_bytes=done[0], total_bytes=done[1])
 
 
 def last_item(reply: r.ImageReply) -> r.ImportProgress:
-    """The item that ends the stream."""
+    """Return the final item of an import's stream."""
     size = 0 if reply.image is None else reply.image.size_bytes
     return r.ImportProgress(
         phase=ImportPhase.DONE,
@@ -107,4 +107,4 @@ def last_item(reply: r.ImageReply) -> r.ImportProgress:
 
 
 def _seen_where_awaited(_: BaseException) -> None:
-    """The failure of an awaited task is raised to whoever awaits it."""
+    """Ignore a task's failure, which is raised where the task is awaited."""

@@ -1,4 +1,4 @@
-"""How a host becomes a member, as the cluster sees it; and certificates of those that are."""
+"""Implements joining and leaving a cluster, and issuing certificates to its nodes."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ _ABOUT_THE_CALL = (
 
 
 async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClusterReply:
-    """Record a member and give it what members have.
+    """Admit a host as a member, and return its certificate, the secrets and its peers.
 
-    Asked again under the same request id, it gives the same number, and a certificate of the same
-    key; the enrolment token is used once.
+    A retry with the same request ID returns the same member number and a certificate for the same
+    key, and does not consume another use of the enrolment token.
     """
     core = ctx.core
     try:
@@ -82,9 +82,9 @@ async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClu
         ca_certificate=issued.ca_certificate.decode(),
         secrets=issued.secrets,
         members=tuple(
-            r.MemberAddress(id=one.id, name=one.name, address=one.address)
-            for one in state.members_sorted()
-            if one.id != number and one.role is not MemberRole.AGENT
+            r.MemberAddress(id=peer.id, name=peer.name, address=peer.address)
+            for peer in state.members_sorted()
+            if peer.id != number and peer.role is not MemberRole.AGENT
         ),
         agent=member.role is MemberRole.AGENT,
     )
@@ -93,7 +93,7 @@ async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClu
 async def renew_certificate(
     ctx: Request, request: r.RenewCertificateRequest
 ) -> r.RenewCertificateReply:
-    """Issue the next certificate of the member that asks."""
+    """Issue a new certificate to the calling member."""
     member = ctx.core.state.members.get(ctx.call.asked)
     if member is None:
         raise BlixardError(Code.PERMISSION_DENIED, "only members have certificates renewed")
@@ -102,9 +102,10 @@ async def renew_certificate(
 
 
 async def enter_cluster(ctx: Request, request: r.EnterClusterRequest) -> r.EnterClusterReply:
-    """Have this node, which has nothing and nobody beside it, join another cluster.
+    """Make this node join another cluster. The node must be empty and its cluster's only node.
 
-    Or its own again, which has removed it or was recovered without it: there its VMs are known.
+    That condition does not apply to rejoining its own cluster, which removed the node or was
+    recovered without it.
     """
     again = enrolment.parse(request.enrolment_token).pins(ctx.core.ca_sha256)
     if not again and (why := why_not_entered(ctx.core.state, ctx.core.node)):
@@ -113,19 +114,22 @@ async def enter_cluster(ctx: Request, request: r.EnterClusterRequest) -> r.Enter
 
 
 async def entered(moves: Moves, request: r.EnterClusterRequest) -> r.EnterClusterReply:
-    """Have this node join, whatever it would lose. :raises BlixardError: why it cannot."""
+    """Join a cluster without checking for data loss. :raises BlixardError: if joining fails."""
     try:
-        who = await moves.enter(request.addresses, request.enrolment_token)
+        identity = await moves.enter(request.addresses, request.enrolment_token)
     except BlixardError as error:
         if error.code not in _ABOUT_THE_CALL:
             raise
-        # Said of this node by a member; the caller would take it for said of himself.
+        # The error concerns this node's call. With its code, the client would misread it as
+        # concerning the client's own call.
         raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
-    return r.EnterClusterReply(cluster_id=who.cluster_id, name=who.name, id=who.number)
+    return r.EnterClusterReply(
+        cluster_id=identity.cluster_id, name=identity.name, id=identity.number
+    )
 
 
 async def leave_cluster(ctx: Request, request: r.LeaveClusterRequest) -> r.LeaveClusterReply:
-    """Have this node, which its cluster has removed, begin one of its own."""
+    """Make this node, which its cluster has removed, start a new single-node cluster."""
     core, state = ctx.core, ctx.core.state
     if list(state.members) == [core.node]:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{core.node} is alone in its cluster")
@@ -137,23 +141,23 @@ async def leave_cluster(ctx: Request, request: r.LeaveClusterRequest) -> r.Leave
         )
     if not request.data_lost:
         check_before_leaving(state, core.node)
-    if not request.data_lost and (has := losses.described(state, core.node)):
+    if not request.data_lost and (contents := losses.described(state, core.node)):
         raise BlixardError(
-            Code.FAILED_PRECONDITION, f"{core.node} still has {has}", field="data_lost"
+            Code.FAILED_PRECONDITION, f"{core.node} still has {contents}", field="data_lost"
         )
     await core.moves.leave()
     return r.LeaveClusterReply()
 
 
 def why_not_entered(state: ClusterState, node: str) -> str:
-    """What a node would lose if it joined another cluster, in words; '' for nothing."""
+    """Describe what a node would lose by joining another cluster; return '' if nothing."""
     if others := [name for name in (*state.members, *state.nodes) if name != node]:
         return (
             f"{node} is in a cluster with {', '.join(sorted(set(others)))}: "
             "remove it there, and say blixard cluster leave here, before it joins another one"
         )
-    if has := losses.described(state, node):
-        return f"{node} has {has}: delete them before it joins another cluster"
+    if contents := losses.described(state, node):
+        return f"{node} has {contents}: delete them before it joins another cluster"
     return ""
 
 
@@ -167,7 +171,7 @@ async def _issue(core: Core, certificate_request: str, member: MemberRecord) -> 
 
 
 def _examine(core: Core, request: r.JoinClusterRequest) -> None:
-    """What can be judged without the state. :raises BlixardError: what is wrong."""
+    """Run the checks that need no state. :raises BlixardError: for a bad name, key or clock."""
     requested = read_request(request.certificate_request.encode())
     if requested.name != request.name:
         raise invalid(
@@ -184,7 +188,7 @@ def _examine(core: Core, request: r.JoinClusterRequest) -> None:
 
 
 def _draw(core: Core, state: ClusterState) -> int:
-    """A number that no member has or had."""
+    """Return a random member number that has never been used in this cluster."""
     while True:
         number = int.from_bytes(core.random(8), "big") % MEMBER_ID_MAX + 1
         if state.member_of(number) is None and number not in state.removed_members:

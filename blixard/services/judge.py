@@ -1,4 +1,4 @@
-"""May the caller? By the tables of roles and tenants; by Cedar where the operator has policies."""
+"""Authorizes calls by role and tenant, or with Cedar if the operator has defined policies."""
 
 from __future__ import annotations
 
@@ -19,13 +19,16 @@ from blixard.services.actions import STANDS_FOR, Action
 from blixard.state.cluster import ClusterState
 
 BEYOND_POLICIES = frozenset({"unix", "local", "node"})
-"""Whoever has the host has the cluster: no policy locks out the way to mend the policies."""
+"""Principal kinds that policies never restrict.
+
+Access to a host already implies control of the cluster, and a bad policy must remain repairable.
+"""
 
 HOUR_MS = 3_600_000
 
 
 class Judge:
-    """Keeps the policies of the newest state compiled."""
+    """The authorizer. Caches the compiled policies of the newest state."""
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms
@@ -33,13 +36,13 @@ class Judge:
         self._compiled: PolicySet | None = None
 
     def behind(self, state: ClusterState) -> bool:
-        """Whether there are policies that `prepare` has to compile first."""
+        """Return whether the state has policies that `prepare` has not compiled yet."""
         return state.policies is not self._source and bool(state.policies)
 
     async def prepare(self, state: ClusterState) -> None:
-        """Compile policies that are new, which takes a while, beside the event loop.
+        """Compile changed policies in a thread, because compiling is slow.
 
-        One that cannot be compiled is left for `check` to say.
+        Compilation errors are ignored here; `check` reports them.
         """
         try:
             compiled = await in_thread(lambda: PolicySet(state.policies.values()))
@@ -55,13 +58,14 @@ class Judge:
         resources: Iterable[Resource],
         action: str,
     ) -> None:
-        """Return when the principal holds the permission on all resources.
+        """Check that the principal has the permission on all resources.
 
-        Who may not call a method that stands for others, but may call one of those, passes, and so
-        does who may make a thing on some node: `check_actions` judges what is then to be done.
+        Two cases pass provisionally, and `check_actions` later authorizes the actual change: a
+        caller of a declarative method who may call one of its imperative equivalents, and a caller
+        who may create the resource on at least one node.
 
-        :param action: the method's key, or the permission for what is no method.
-        :raises BlixardError: PERMISSION_DENIED, saying what it takes or which policy forbids it.
+        :param action: the method's key, or the permission's name if no method is involved.
+        :raises BlixardError: PERMISSION_DENIED, naming the requirement or the forbidding policy.
         """
         if permission not in policy.BY_ROLE or not self.binds(state, principal):
             for resource in resources:
@@ -76,8 +80,8 @@ class Judge:
             raise self._denied(state, principal, resource, why, action, permission)
 
     def binds(self, state: ClusterState, principal: Principal) -> bool:
-        """Whether there are policies that the principal is judged by."""
-        # A host that may join has no role, and no policy gives it more.
+        """Return whether any policies apply to the principal."""
+        # A joining host has no role, and policies must not grant it more access.
         return (
             bool(state.policies)
             and principal.kind not in BEYOND_POLICIES
@@ -85,8 +89,10 @@ class Judge:
         )
 
     def defers(self, state: ClusterState, principal: Principal, action: str) -> bool:
-        """Whether only the resource can decide a call, because policies bind the principal and its
-        role or some permit covers the method.
+        """Return whether authorization can wait until the call's resource is known.
+
+        This is the case if policies apply to the principal, and its role or a permit covers the
+        method.
         """
         if principal.role is None or not self.binds(state, principal):
             return False
@@ -97,7 +103,7 @@ class Judge:
     def why_not(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> str | None:
-        """None where the principal may call a method on a resource; else as PolicySet.decide."""
+        """Return None if the method is allowed on the resource; else as `PolicySet.decide`."""
         if not self.binds(state, principal):
             return None
         return self._decide(state, principal, action, BY_KEY[action].permission, resource)
@@ -110,17 +116,21 @@ class Judge:
         about: Iterable[Resource],
         actions: Sequence[Action],
     ) -> None:
-        """Return when the principal may have done what a call is about to do.
+        """Check that the principal may perform the actions of a call.
 
-        None of it may be forbidden. It is permitted as a whole with the method that was called, or
-        by the methods that do the same; but for what takes a permit of its own.
+        No action may be forbidden. Either the called method must be permitted, or every action that
+        is not `implied`. An action marked `needed` always requires its own permit.
 
-        :param about: what the call was judged on when it came.
+        :param about: the resources on which the call was authorized at admission.
         :raises BlixardError: as `check`.
         """
-        lacks = [one for one in about if self.why_not(state, principal, called, one) is not None]
+        lacks = [
+            subject
+            for subject in about
+            if self.why_not(state, principal, called, subject) is not None
+        ]
         if lacks and not actions:
-            actions = [Action(called, one) for one in lacks]
+            actions = [Action(called, subject) for subject in lacks]
         for action, resource, implied, needed in actions:
             why = self.why_not(state, principal, action, resource)
             if why or (why is not None and (needed or (lacks and not implied))):
@@ -129,11 +139,13 @@ class Judge:
     def _may_somewhere(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> bool:
-        """Whether a new thing may be on some node: on which it will be is not decided yet."""
+        """Return whether a new resource, which is not placed yet, is allowed on any node."""
         if resource.node or not resource.name or resource.kind not in {"vm", "volume"}:
             return False
-        there = (replace(resource, node=node) for node in state.nodes)
-        return any(self.why_not(state, principal, action, one) is None for one in there)
+        candidates = (replace(resource, node=node) for node in state.nodes)
+        return any(
+            self.why_not(state, principal, action, candidate) is None for candidate in candidates
+        )
 
     def _may_part(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
@@ -168,7 +180,7 @@ class Judge:
         action: str,
         permission: Permission | None = None,
     ) -> BlixardError:
-        """The refusal: by the operator's policy `why`, or in the words for the default ones."""
+        """Build the denial, naming the operator's policy `why` or the default rule that applies."""
         right = permission or Permission(BY_KEY[action].permission)
         if not why:
             try:
@@ -177,15 +189,15 @@ class Judge:
                 return error
         method = BY_KEY.get(action)
         done = right.value if method is None else f"{right.value} ({method.name})"
-        what = " ".join(filter(None, (resource.kind, resource.name)))
-        said = f"{principal.describe()} is refused {done} on {what} by "
-        said += f"policy {why}" if why else "the cluster's policies"
+        subject = " ".join(filter(None, (resource.kind, resource.name)))
+        message = f"{principal.describe()} is refused {done} on {subject} by "
+        message += f"policy {why}" if why else "the cluster's policies"
         if why and principal.role is Role.ADMIN and self._locked_out(state, principal):
-            said += (
+            message += (
                 ", as is mending it. No policy binds who comes by a node's Unix socket: "
                 f"there, sudo blixard policy delete {why}"
             )
-        return BlixardError(Code.PERMISSION_DENIED, said)
+        return BlixardError(Code.PERMISSION_DENIED, message)
 
     def _locked_out(self, state: ClusterState, principal: Principal) -> bool:
         return bool(self.why_not(state, principal, "PolicyService/DeletePolicy", policy.CLUSTER))

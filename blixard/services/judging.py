@@ -1,4 +1,4 @@
-"""When a call is judged, and on what: as it comes, on the newest state, and as it is decided."""
+"""Authorizes a call at each stage: at admission, on the newest state, and for its command."""
 
 from __future__ import annotations
 
@@ -32,34 +32,35 @@ _FAILOVER = "VmService/RecoverVm"
 
 
 class Judging:
-    """See services.core.Judging."""
+    """Implements `blixard.services.core.Judging`."""
 
     def __init__(self, judge: Judge) -> None:
         self._judge = judge
 
     def admit(self, core: Core, call: Call) -> None:
-        """May the caller? :raises BlixardError: PERMISSION_DENIED."""
+        """Authorize a call by its method and request. :raises BlixardError: PERMISSION_DENIED."""
         principal = as_judged(call.principal, call.method.key)
         permission = policy.Permission(call.method.permission)
         state, check = core.state, self._judge.check
         if awaits_backups(call, state) and self._judge.defers(state, principal, call.method.key):
-            return  # the handler resolves the backups, and asks again
+            return  # the handler resolves the backups and then authorizes again
         judged = principal.tenants or (state.policies and principal.kind not in BEYOND_POLICIES)
         about = resources(call, state) if judged else _CLUSTER
         if principal.tenants and leaves_shared(call.request, state):
-            # It changes nothing: as on an image of the caller's own, and as a look at this one.
-            own = tuple(replace(one, tenant=principal.tenants[0]) for one in about)
+            # The call leaves a shared image unchanged. Require the method's permission in the
+            # caller's own tenant, and only read permission on the shared image.
+            own = tuple(replace(resource, tenant=principal.tenants[0]) for resource in about)
             check(state, principal, permission, own, call.method.key)
             permission = policy.Permission.READ
         check(state, principal, permission, about, call.method.key)
         if judged and (images := images_used(call, state)):
             check(state, principal, policy.Permission.READ, images, SEE_IMAGE)
         if judged and state.policies:
-            given = [Action(SEE_IMAGE, one) for one in images_given_out(state, call.request)]
+            given = [Action(SEE_IMAGE, image) for image in images_given_out(state, call.request)]
             given += backup_actions(state, call)
             self._judge.check_actions(state, principal, call.method.key, (), given)
         if isinstance(call.request, RestoreVmRequest) and call.request.host_is_off:
-            try:  # it can make a VM run twice, so it takes the right to a failover
+            try:  # this can cause a split brain, so it requires the permission for failover
                 check(state, principal, policy.Permission.MEMBER_WRITE, about, _FAILOVER)
             except BlixardError as error:
                 why = f"host_is_off fences a node, as a failover does: {error.message}"
@@ -73,7 +74,7 @@ class Judging:
                 raise BlixardError(error.code, why, field="url") from error
 
     def again(self, core: Core, call: Call) -> None:
-        """May the caller still, now that the newest state is known?"""
+        """Authorize the call again on the newest state, and record a denial in the audit log."""
         try:
             self.admit(core, call)
         except BlixardError as error:
@@ -81,14 +82,14 @@ class Judging:
             raise
 
     def change(self, core: Core, call: Call, body: c.Body) -> None:
-        """May the caller do what was decided, by whatever method it asked for it?"""
+        """Authorize the effects of a command, whichever method produced it."""
         state = core.state
         if not self._judge.binds(state, call.principal):
             return
         self._check(core, call, resources(call, state), actions(state, body, call.method.key))
 
     def new_vm(self, core: Core, call: Call, vm: Resource) -> None:
-        """May the caller have a new VM, before gigabytes are taken in for it?"""
+        """Authorize the creation of a VM before gigabytes of disk data are transferred for it."""
         if self._judge.binds(core.state, call.principal):
             self._check(core, call, (), (Action(NEW_VM, vm, implied=True),))
 
@@ -102,5 +103,5 @@ class Judging:
             raise
 
     def forbidden(self, core: Core, call: Call, action: str, resource: Resource) -> bool:
-        """Whether a policy forbids the caller a method on a resource."""
+        """Return whether a policy forbids the caller to use a method on a resource."""
         return bool(self._judge.why_not(core.state, call.principal, action, resource))

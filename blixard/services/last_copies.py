@@ -1,4 +1,4 @@
-"""Refuses to give up a node's replicas unless the disks that they are copies of exist."""
+"""Prevents discarding a node's VM replicas unless the original disks are known to exist."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ CHECKS_AT_ONCE = 16
 
 
 async def check_before_removal(core: Core, node: str) -> None:
-    """Ask the node of each VM that has its only current replica on `node` for the VM's disks.
+    """Check the original disks of each VM whose only current replica is on `node`.
 
-    The state does not show every loss: a guest runs on with a deleted file, and nothing opens the
-    disks of a stopped VM.
+    The VM's node is queried because the state does not show every loss: a guest keeps running with
+    a deleted file, and nothing opens the disks of a stopped VM.
 
     :raises BlixardError: FAILED_PRECONDITION if a replica may be the last copy.
     """
@@ -45,9 +45,10 @@ async def check_before_removal(core: Core, node: str) -> None:
 
 
 def check_before_leaving(state: ClusterState, node: str) -> None:
-    """Leaving deletes the node's replicas. If it has seen its own removal, its state lists none.
+    """Check that the node can leave its cluster, which deletes its replicas.
 
-    Otherwise it cannot tell whether the cluster checked them, or still exists.
+    A node that has applied its own removal has no replicas in its state. Any other node cannot tell
+    whether the cluster checked them, or whether the cluster still exists.
 
     :raises BlixardError: FAILED_PRECONDITION if the node stores a complete replica.
     """
@@ -57,7 +58,7 @@ def check_before_leaving(state: ClusterState, node: str) -> None:
 
 
 def _refuse(state: ClusterState, node: str, doubts: Mapping[str, str]) -> None:
-    """The refusal names all that `data_lost` would give up, and not only the replicas."""
+    """Raise if there are doubts, naming everything that `data_lost` would discard."""
     if doubts:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

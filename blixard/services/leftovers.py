@@ -1,7 +1,7 @@
-"""What a node has of VMs that its cluster does not know: it was removed with all, and came back.
+"""Finds orphaned VMs and volumes: those on this node that the cluster has no record of.
 
-Their domains and disks are left alone until somebody adopts or removes them, and so are the images
-that these disks are built on.
+Orphans appear when a node is removed together with its VMs and later rejoins. Their domains, disks
+and backing images are kept until an operator adopts or discards them.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from blixard.vm.adopting import Left
 from blixard.vm.overlay import read_header
 
 VOLUME = "volume-"
-"""Before the UUID of a volume that is left over, where domains are named."""
+"""The prefix of an orphaned volume's UUID in lists of domains."""
 
 
 def left(core: Core) -> Left:
-    """Tells domains of this node whose VMs are gone, whichever cluster it was in then."""
+    """Return a predicate for domains in this node's data directory that have no VM record."""
     known, root = core.machine.state.vms, core.files.vms
 
     def is_left(uuid: str, directory: str) -> bool:
@@ -30,7 +30,7 @@ def left(core: Core) -> Left:
 
 
 def volumes(core: Core) -> tuple[ForeignDomain, ...]:
-    """The files of volumes that the cluster does not know, each like a domain. Blocking."""
+    """Return the volume files that have no record, each presented as a domain. Blocking."""
     known = {volume.uuid for volume in core.machine.state.volumes.values()}
     files = sorted(core.files.volumes.glob("*.qcow2"))
     return tuple(
@@ -46,14 +46,14 @@ def volumes(core: Core) -> tuple[ForeignDomain, ...]:
 
 
 def bases(vm_root: Path, known: Collection[str]) -> frozenset[str]:
-    """The images (SHA-256) that disks in the directories of unknown VMs are built on. Blocking."""
+    """Return the SHA-256 of each backing image of an orphaned VM's disks. Blocking."""
     found = set()
     for disk in vm_root.glob("*/*.qcow2"):
         if disk.parent.name not in known:
             try:
                 header = read_header(disk)
             except (BlixardError, OSError):
-                continue  # damaged: nothing can be built on it any more
+                continue  # a damaged disk no longer needs its backing image
             if header is not None and header.backing_path:
                 found.add(Path(header.backing_path).name)
     return frozenset(found)

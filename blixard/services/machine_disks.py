@@ -1,4 +1,4 @@
-"""The disk files of an imported machine: stored in a real run, and inspected in a dry run."""
+"""Stores the disk files of an imported foreign VM, or only inspects them in a dry run."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _READABLE = 0o644
 
 
 def apparent_format(part: Part, head: bytes) -> str:
-    """The format that a disk which is declared raw seems to have; '' for any other disk.
+    """Return the format that a disk declared as raw appears to have; '' for any other disk.
 
     A guest can write any bytes to the start of its raw disk, so this never decides how the disk
     is read.
@@ -63,7 +63,7 @@ async def write_out(core: Core, stored: StoredImage, fd: int, to: ImageFormat) -
 def inspect(part: Part, sample: DiskSample) -> int:
     """Apply the checks of `store` that need only the file's headers.
 
-    :returns: the disk's virtual size; 0 if the sample does not tell.
+    :returns: the disk's virtual size, or 0 if the sample does not reveal it.
     :raises BlixardError: INVALID_ARGUMENT, as `store` would.
     """
     head = sample.head[: formats.HEADER_BYTES]
@@ -96,7 +96,7 @@ def _read(sample: DiskSample, offset: int, count: int) -> bytes:
 
 
 async def _store_as_qcow2(core: Core, size: int, content: AsyncIterator[bytes]) -> StoredImage:
-    """The store holds no raw file that looks like another format, so wrap the bytes in qcow2."""
+    """Store a raw disk as qcow2, because the store rejects raw files resembling other formats."""
     async with spool(core) as wrapped:
         async with spool(core) as raw:
             await raw.fill(content)
@@ -117,7 +117,7 @@ def _declared(part: Part) -> str:
 
 @contextmanager
 def _about(part: Part) -> Iterator[None]:
-    """Name the file in what the store says of it."""
+    """Add the file's name to the image store's errors."""
     try:
         yield
     except BlixardError as error:

@@ -1,8 +1,9 @@
-"""A VM from another hypervisor's machine, which arrives as a tar archive. An OVA is one.
+"""Imports a VM from another hypervisor, which arrives as a tar archive such as an OVA.
 
-The archive has a description: an OVF, a configuration of Proxmox or a domain's XML. The files that
-the description names follow in any order, each under its name or as blixard.machines.upload
-describes. Every checksum in an OVF manifest is verified, wherever the manifest is in the archive.
+The archive contains a description: an OVF, a Proxmox configuration or libvirt domain XML. The files
+that the description names follow in any order, each under its own name or named as described in
+`blixard.machines.upload`. Every checksum in an OVF manifest is verified, wherever the manifest is
+in the archive.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from blixard.services.vm_export import scratch
 from blixard.services.vm_landing import Landing, made_by
 
 SMALL_MAX = 64 << 20
-"""Of a volume with variables or a TPM's state: storage gives Proxmox 4 MiB or so for each."""
+"""The size limit for a UEFI variable store or TPM state. Proxmox allocates about 4 MiB for each."""
 
 
 async def import_machine(
@@ -49,7 +50,7 @@ async def import_machine(
     reader: ArchiveReader,
     cargo: Cargo,
 ) -> r.VmReply:
-    """The VM, and what differs as warnings. A dry run checks the disks it gets, and stores none."""
+    """Import the VM and warn about differences. A dry run checks the disks but stores nothing."""
     core = ctx.core
     machine = await in_thread(partial(reading.read, description.data, request.root_disk))
     spec = fitting.spec_for(machine, request.name or fitting.name_for(machine), core.state.macs)
@@ -90,7 +91,7 @@ class _Checksums:
     async def verified(
         self, names: tuple[str, ...], shown: str, content: AsyncIterator[bytes]
     ) -> AsyncIterator[bytes]:
-        """A file's content; raises at its end if the file is damaged."""
+        """Yield a file's content, and raise at the end if its checksum does not match."""
         algorithms = self._manifest.algorithms(names)
         if self._may_follow and not self._manifest.present:
             algorithms.update(manifest.COMMON_ALGORITHMS)
@@ -113,7 +114,7 @@ class _Checksums:
             self._manifest.verify(names, digests, names[0])
 
     def warnings(self) -> Iterator[str]:
-        """Names the disks that a manifest leaves out."""
+        """Yield a warning for each disk that the manifest does not cover."""
         for part in self._machine.parts if self._manifest.present else ():
             if not self._manifest.algorithms(part.file_names):
                 yield f"{_shown(part)} is not verified: the .mf file has no checksum for it"
@@ -172,17 +173,17 @@ class _Files:
                 raise _is_overlay(part)
 
     def root_disk(self) -> StoredImage:
-        """The stored root disk, after a real run's `take_in`."""
+        """Return the stored root disk. Available after `take_in`, except in a dry run."""
         assert self._root is not None, "take_in refuses an archive without it"
         return self._root
 
     def root_size_bytes(self) -> int:
-        """The root disk's real size where that is known, else the size in the description."""
+        """Return the root disk's real size if known, otherwise the size in the description."""
         root = self._machine.disks[0]
         return self._sizes.get(root) or root.size_bytes
 
     def warnings(self) -> Iterator[str]:
-        """What the files, not the description, show to be different."""
+        """Yield warnings about problems that the disk files reveal and the description does not."""
         for part in self._machine.disks:
             if part in self._warnings:
                 yield self._warnings[part]

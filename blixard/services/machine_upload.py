@@ -1,7 +1,7 @@
-"""Finds out what the body of ImportVm is, and presents it as a plain tar stream.
+"""Detects the format of an ImportVm body, and presents the body as a plain tar stream.
 
 An archive that begins with its description is read as it arrives. A compressed archive, a zip
-archive and an archive with its description further down are first written to a temporary file.
+archive or an archive with its description further down is first written to a temporary file.
 Decompression runs in the sandbox, because a small input can make a decoder allocate gigabytes.
 """
 
@@ -27,12 +27,12 @@ from blixard.services.core import Core
 from blixard.services.spool import Spool, spool
 
 _PREFIX_BYTES = 64 << 10
-"""How far into a stream the first file is looked for: directories and metadata may precede it."""
+"""How many bytes are searched for the first file, which directories and metadata may precede."""
 _PACKED = forms.COMPRESSED | {Form.ZIP}
 
 
 class Description(NamedTuple):
-    """The member that describes another hypervisor's machine."""
+    """The archive member that describes another hypervisor's VM."""
 
     name: str
     data: bytes
@@ -42,10 +42,10 @@ class Description(NamedTuple):
 async def receive(
     core: Core, body: AsyncIterator[bytes], unpackers: asyncio.Semaphore
 ) -> AsyncIterator[tuple[ArchiveReader, Description | None]]:
-    """A reader of the archive's files, and its description; None for an archive of ExportVm.
+    """Yield a reader for the archive, and the VM's description (None for an ExportVm archive).
 
-    :param unpackers: limits how many archives are unpacked at a time.
-    :raises BlixardError: INVALID_ARGUMENT where the body is neither.
+    :param unpackers: limits how many archives are unpacked concurrently.
+    :raises BlixardError: INVALID_ARGUMENT if the body is not a supported archive.
     """
     reader = ArchiveReader(body)
     start = await reader.peek(vm_archive.BLOCK_BYTES)
@@ -74,7 +74,7 @@ def _form(start: bytes) -> Form:
 
 
 def _is_export(start: bytes) -> bool:
-    """Whether the reader of exports gets the body. That reader also reports unknown content.
+    """Return whether to read the body as an ExportVm archive. That reader reports unknown content.
 
     :raises BlixardError: INVALID_ARGUMENT for a disk or a description outside an archive.
     """
@@ -96,7 +96,7 @@ def _begins_with_description(prefix: bytes) -> bool:
 
     with suppress(BlixardError):  # the prefix ends before the first file
         for name, offset, size in tar_headers.members(read, len(prefix)):
-            if name.lower().endswith(".xml"):  # OVAs also hold XML files that describe no machine
+            if name.lower().endswith(".xml"):  # OVAs also contain XML files that describe no VM
                 return any(tag in read(offset, size) for tag in (b"<domain", b"Envelope"))
             return name.lower().endswith(reading.SUFFIXES)
     return False
@@ -109,12 +109,12 @@ async def _unpack(
         await packed.fill(reader.unparsed())
         async with unpackers:
             with target.errors():
-                look = partial(in_thread, target.check_free_space)
-                await unpack_to_tar(packed.fd, form, target.fd, look)
+                check_space = partial(in_thread, target.check_free_space)
+                await unpack_to_tar(packed.fd, form, target.fd, check_space)
 
 
 def _find(archive: Spool) -> Description | None:
-    """The description in a complete archive. Blocking."""
+    """Find the description in a complete archive; None for an ExportVm archive. Blocking."""
     if _is_export(archive.read(0, vm_archive.BLOCK_BYTES)):
         return None
     members = list(tar_headers.members(archive.read, archive.size()))

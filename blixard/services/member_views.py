@@ -1,4 +1,4 @@
-"""Members as callers see them: the table, and what the leader sees of each."""
+"""Builds the API views of members, including their Raft progress, and of enrolment tokens."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.state.cluster import ClusterState
 def member_views(
     state: ClusterState, standing: Standing, following: Mapping[int, Following], clocks: Clocks
 ) -> tuple[Member, ...]:
-    """All members by name."""
+    """Return the views of all members, sorted by name."""
     configuration = standing.configuration
     views = []
     for record in state.members_sorted():
@@ -55,13 +55,13 @@ def _state(
     if number == standing.node:
         return MemberState.READY
     if record.role is MemberRole.AGENT and described:
-        return MemberState.UNKNOWN  # whichever member it follows knows it
+        return MemberState.UNKNOWN  # only the member that the agent follows knows its state
     if number not in {*standing.configuration.voters, *standing.configuration.learners}:
         return MemberState.JOINING
     if seen is None:
         return MemberState.UNKNOWN
     if not seen.matched and number not in standing.configuration.voters:
-        return MemberState.JOINING  # it has none of the log yet
+        return MemberState.JOINING  # no log entry has been replicated to it yet
     if not seen.active:
         return MemberState.UNREACHABLE
     behind = seen.matched + CAUGHT_UP_ENTRIES < standing.commit
@@ -69,7 +69,7 @@ def _state(
 
 
 def enrolment(record: EnrolmentRecord) -> Enrolment:
-    """An enrolment token without the hash of its secret."""
+    """Return the API view of an enrolment token, without the hash of its secret."""
     return Enrolment(
         id=record.id,
         role=record.role,

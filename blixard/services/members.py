@@ -1,6 +1,6 @@
-"""MemberService: who belongs to the cluster, with what vote, and who leads.
+"""Implements MemberService: cluster membership, Raft roles and leadership transfer.
 
-The members table is changed here; the leader brings the log's configuration there afterwards.
+The handlers change the members table. The leader then updates the Raft configuration to match.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ LOOK_SECONDS = 0.1
 
 
 def membership(core: Core) -> Membership:
-    """The members of the log. :raises BlixardError: UNSUPPORTED where the engine has none."""
+    """Return the membership interface. :raises BlixardError: UNSUPPORTED if the engine has none."""
     if core.membership is None:
         raise BlixardError(
             Code.UNSUPPORTED, "the consensus engine of this cluster keeps no members of its own"
@@ -35,10 +35,10 @@ def membership(core: Core) -> Membership:
 
 
 class MemberService:
-    """Members by name."""
+    """The membership handlers. Requests identify members by name."""
 
     async def list_members(self, ctx: Request, request: r.ListMembersRequest) -> r.ListMembersReply:
-        """All members by name, as this node sees them; also while nobody leads."""
+        """List the members by name, as this node sees them. Works without a leader."""
         state, log = ctx.core.state, membership(ctx.core)
         leader = state.member_of(log.standing().leader)
         members = member_views(state, log.standing(), log.following(), ctx.core.clocks)
@@ -51,7 +51,7 @@ class MemberService:
         )
 
     async def set_member_role(self, ctx: Request, request: r.SetMemberRoleRequest) -> r.MemberReply:
-        """Give a member a vote, or take it, or the log as well: as soon as that can be."""
+        """Set a member's role to voter, learner or agent. The change takes effect later."""
         role = request.role
         assert role is not None, "checked before"
         log = membership(ctx.core)
@@ -68,10 +68,10 @@ class MemberService:
         return _reply(ctx.core, request.name)
 
     async def remove_member(self, ctx: Request, request: r.RemoveMemberRequest) -> r.MemberReply:
-        """Make a member a stranger, in two steps where it has a vote.
+        """Remove a member. A voter is first demoted to learner.
 
-        The others stop hearing it with the second one. While the log still counted its vote, that
-        could leave them without a majority.
+        After the removal the other nodes ignore the member. If Raft still counted its vote at that
+        point, the cluster could lose quorum.
         """
         if ctx.repeated() is None and not request.data_lost:
             await check_before_removal(ctx.core, request.name)
@@ -117,7 +117,7 @@ class MemberService:
     async def transfer_leadership(
         self, ctx: Request, request: r.TransferLeadershipRequest
     ) -> r.MemberReply:
-        """Have another voter lead; returns when it does."""
+        """Transfer leadership to a voter, and return once that voter is the leader."""
         log, member = membership(ctx.core), known(ctx.core.state, request.name)
         if member.id not in log.standing().configuration.voters:
             raise BlixardError(
@@ -132,7 +132,7 @@ class MemberService:
     async def locate_member(
         self, ctx: Request, request: r.LocateMemberRequest
     ) -> r.LocateMemberReply:
-        """Look for a member elsewhere from now on; once it is found, it tells the others itself."""
+        """Try a new address for a member. Once reached, the member informs the other nodes."""
         core, member = ctx.core, known(ctx.core.state, request.name)
         if member.name == core.node:
             raise BlixardError(
@@ -149,7 +149,7 @@ class MemberService:
 
 
 def known(state: ClusterState, name: str) -> MemberRecord:
-    """The member of that name. :raises BlixardError: NOT_FOUND."""
+    """Return the member with the given name. :raises BlixardError: NOT_FOUND."""
     member = state.members.get(name)
     if member is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no member {name}", field="name")
@@ -157,9 +157,9 @@ def known(state: ClusterState, name: str) -> MemberRecord:
 
 
 def check_here(core: Core, name: str) -> None:
-    """Calls about another member have been sent there.
+    """Check that `name` is empty or this node; the router forwards calls for other members.
 
-    :raises BlixardError: NOT_FOUND where there is none of that name.
+    :raises BlixardError: NOT_FOUND if there is no such member; UNAVAILABLE for another member.
     """
     if name not in ("", core.node):
         member = known(core.state, name)
@@ -167,10 +167,10 @@ def check_here(core: Core, name: str) -> None:
 
 
 async def check_not_needed(log: Membership, member: MemberRecord) -> None:
-    """Refuse to take a vote that the others cannot do without now.
+    """Reject demoting a voter if the remaining reachable voters would not form a quorum.
 
-    :raises BlixardError: FAILED_PRECONDITION, after a while in which others may have been heard:
-        who has just begun to lead has not heard anybody yet.
+    :raises BlixardError: FAILED_PRECONDITION, but only after `HEARING_SECONDS`, because a newly
+        elected leader has not had responses from its followers yet.
     """
     until = asyncio.get_running_loop().time() + HEARING_SECONDS
     while reason := _why_needed(log, member):
@@ -181,7 +181,7 @@ async def check_not_needed(log: Membership, member: MemberRecord) -> None:
                 "remove them first",
                 field="name",
             )
-        await asyncio.sleep(LOOK_SECONDS)  # nobody announces who was heard
+        await asyncio.sleep(LOOK_SECONDS)  # follower activity has no change notification
 
 
 def _why_needed(log: Membership, member: MemberRecord) -> str:

@@ -1,4 +1,4 @@
-"""A guest's console as one stream, although the guest moves from node to node meanwhile."""
+"""Keeps a console stream open across migrations by reconnecting to the VM's new node."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from blixard.state.cluster import ClusterState
 
 AGAIN_SECONDS = 0.2
 PATIENCE_SECONDS = 15.0
-"""How long a node may take to show a guest that has just come."""
+"""How long to retry until the target node serves the console of a guest that has just arrived."""
 _PASSES = {Code.UNAVAILABLE, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
 
 
 class Inputs:
-    """What a caller sends, for one reader after the other: who gives up waiting takes nothing."""
+    """A caller's input, shared by successive readers. A cancelled read does not lose an item."""
 
     def __init__(self, items: AsyncIterator[Value]) -> None:
         self._items = items
@@ -40,7 +40,7 @@ class Inputs:
         return item
 
     async def close(self) -> None:
-        """Wait for no more."""
+        """Cancel the pending read."""
         if self._next is not None:
             self._next.cancel()
             await asyncio.gather(self._next, return_exceptions=True)
@@ -50,7 +50,7 @@ class Inputs:
 
 
 def is_console(call: Call) -> bool:
-    """Whether a call shows what a guest prints, for as long as there is one."""
+    """Return whether a call streams a guest's console output indefinitely."""
     request = call.request
     return isinstance(request, r.ConsoleInput) or (
         isinstance(request, r.ReadVmConsoleRequest) and request.follow
@@ -62,10 +62,10 @@ async def moving_on(
     carry_out: Callable[[Call], AsyncGenerator[Value, None]],
     state: Callable[[], ClusterState],
 ) -> AsyncGenerator[Value, None]:
-    """The items of a console from wherever its guest is.
+    """Yield a console's output from whichever node runs the guest.
 
-    :param carry_out: makes the call at the node that has the guest when it is made.
-    :param state: finds the guest again, which may have another name by then.
+    :param carry_out: runs the call on the node that currently has the VM.
+    :param state: used to find the VM again by UUID, because it may have been renamed.
     """
     inputs = None if call.inputs is None else Inputs(call.inputs)
     call = replace(call, inputs=inputs)
@@ -90,7 +90,7 @@ async def moving_on(
 async def _begun(
     call: Call, carry_out: Callable[[Call], AsyncGenerator[Value, None]]
 ) -> AsyncGenerator[Value, None]:
-    """The items of one node; one that the guest has just come to may not show it yet."""
+    """Yield the items from one node, retrying at first if the guest has only just arrived there."""
     now = asyncio.get_running_loop().time
     until = now() + PATIENCE_SECONDS if _goes_on(call.request) else now()
     while True:
@@ -118,7 +118,7 @@ def _goes_on(request: Value) -> bool:
 
 
 def _continued(request: Value, name: str, moved: r.ConsoleChunk) -> Value:
-    """The request for the next node: nothing is shown twice, and nobody's console is taken."""
+    """Return the request for the next node, which repeats no output and never forces a takeover."""
     if isinstance(request, r.ConsoleInput):
         return r.ConsoleInput(name=name, from_byte=moved.next_byte)
     assert isinstance(request, r.ReadVmConsoleRequest)

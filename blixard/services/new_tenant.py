@@ -1,4 +1,4 @@
-"""A warning where a call names a tenant that nobody has heard of: it may be mistyped."""
+"""Warns when a call names a tenant that does not exist yet, because that may be a typo."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ KNOWN_SHOWN = 5
 
 
 def minding_tenants(key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
-    """The handler of a method, whose reply then has that warning where it can have any."""
+    """Wrap a handler to add the warning, if the method makes changes and can name a tenant."""
     method = BY_KEY[key]
     fields = {"tenant", "tenants", "new_tenant"} & set(method.request.__struct_fields__)
     if (
@@ -32,7 +32,7 @@ def minding_tenants(key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def warnings(ctx: Request) -> tuple[str, ...]:
-    """One for each tenant that the call names first. Who acts for some alone cannot mistype."""
+    """Return a warning for each new tenant. Scoped callers can name only their own, so get none."""
     request: Any = ctx.call.request
     asked = {getattr(request, name, "") for name in ("tenant", "new_tenant")}
     asked |= set(getattr(request, "tenants", ()))
@@ -76,6 +76,6 @@ def _stream(handle: Callable[[Request, Any], AsyncIterator[Any]]) -> Callable[..
 
 
 def _with(reply: Any, found: tuple[str, ...]) -> Any:
-    """A reply that says that something was made."""
+    """Add the warnings to a reply, but only if the call changed something."""
     made = getattr(reply, "changed", True) and not getattr(reply, "needs_content", False)
     return replace(reply, warnings=(*found, *reply.warnings)) if found and made else reply

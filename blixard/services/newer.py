@@ -1,7 +1,7 @@
-"""What a leader of an older version would not understand, or would leave out without a word. Pure.
+"""Rejects requests that a node with an older version would not understand. Does no I/O.
 
-While a cluster is upgraded, a node of the new version may have to ask such a leader. A new one
-refuses the same by itself, in the same words.
+During a rolling upgrade, an upgraded node may forward a call to an older leader, which would
+silently ignore unknown fields. An upgraded leader rejects the same requests with the same message.
 """
 
 from __future__ import annotations
@@ -60,14 +60,14 @@ _EMPTY = VmSpec()
 
 
 def check_known(state: ClusterState, call: Call) -> None:
-    """:raises BlixardError: FAILED_PRECONDITION, with the field, for what not all members know."""
+    """Raise FAILED_PRECONDITION, with the field, if a call uses a feature that some nodes lack."""
     for field, level in _said(call):
         if reason := why_not_yet(state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
 
 
 def _said(call: Call) -> Iterator[tuple[str, int]]:
-    """What of the call is newer, and since which feature level there is it."""
+    """Yield each version-gated field of a call ('' for the method) with its feature level."""
     if level := _METHODS.get(call.method.key):
         yield "", level
     request: Any = call.request

@@ -17,11 +17,11 @@ from blixard.services.vm_backup_keeping import backups_of
 _log = structlog.get_logger(__name__)
 
 LOOKUP_SECONDS = 3.0
-"""A store may have failed together with the VM's host. It must not hold the failover up."""
+"""The lookup timeout. A store may have failed with the VM's host, and must not delay failover."""
 
 
 async def newest_backup(core: Core, vm: VmRecord) -> VmBackup | None:
-    """This cluster's newest backup of the VM in those of this node's stores that answer in time."""
+    """Return this cluster's newest backup of the VM, from the local stores that respond in time."""
     found: list[VmBackup] = []
 
     async def look(store: str) -> None:
@@ -44,7 +44,7 @@ async def newest_backup(core: Core, vm: VmRecord) -> VmBackup | None:
 
 
 def newer_backup_note(vm: VmRecord, backup: VmBackup) -> str:
-    """Tells the operator of the backup, and how to use it instead of the replica."""
+    """Return a note about the backup that explains how to use it instead of the replica."""
     taken = datetime.fromtimestamp(backup.created_at_ms // 1000, UTC)
     return (
         f"backup {backup.id} of {taken:%Y-%m-%d %H:%M:%S} UTC is newer than the replica. To use "

@@ -1,4 +1,4 @@
-"""Nodes that take no VMs, that are emptied, and that get their VMs back."""
+"""Implements cordoning and draining nodes, migrating VMs back, and rebalancing the cluster."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from blixard.state.cluster import ClusterState
 from blixard.state.plans import under_way
 
 ASKED_AT_ONCE = 16
-"""Of so many VMs their nodes are asked at a time."""
+"""Maximum number of VMs that are measured concurrently on their nodes."""
 EXPLAINED = 1000
-"""So many times it is judged whether a VM could go to a node, for a dry run to say why not."""
+"""Maximum number of VM and node pairs for which a dry run explains every rejected target."""
 ROUNDS = 5
-"""So often others are looked for in place of VMs that cannot move."""
+"""Maximum number of rounds spent finding substitutes for VMs that cannot migrate."""
 Wish = r.DrainNodeRequest | r.ReturnVmsRequest | r.BalanceClusterRequest
 Movers = Callable[[ClusterState, Terms], Sequence[VmRecord]]
 
 
 async def cordon_node(ctx: Request, request: r.CordonNodeRequest) -> r.NodeReply:
-    """Have a node take no new VMs, and start none."""
+    """Cordon a node, so that no new VM is placed or started on it."""
 
     def decide(state: ClusterState) -> Decision:
         check_node(state, request.name)
@@ -51,22 +51,22 @@ async def cordon_node(ctx: Request, request: r.CordonNodeRequest) -> r.NodeReply
 
 
 async def uncordon_node(ctx: Request, request: r.UncordonNodeRequest) -> r.NodeReply:
-    """Have a node take VMs again."""
+    """Uncordon a node, so that it accepts VMs again."""
 
     def decide(state: ClusterState) -> Decision:
         check_node(state, request.name)
-        there = request.name in state.cordons
-        return Decision(body=c.UncordonNode(node=request.name) if there else None)
+        cordoned = request.name in state.cordons
+        return Decision(body=c.UncordonNode(node=request.name) if cordoned else None)
 
     return _node(ctx, request.name, changed=await ctx.commit(decide) is not None)
 
 
 async def drain_node(ctx: Request, request: r.DrainNodeRequest) -> r.PlanReply:
-    """Begin to empty a node; who asks while that is under way gets the same operation."""
+    """Start draining a node. If that drain is in progress, return the existing operation."""
     check_node(ctx.core.state, request.name)
 
-    def same(one: OperationRecord) -> bool:
-        return one.kind is OperationKind.DRAIN_NODE and one.source == request.name
+    def same(operation: OperationRecord) -> bool:
+        return operation.kind is OperationKind.DRAIN_NODE and operation.source == request.name
 
     def plan(state: ClusterState, terms: Terms) -> Planned:
         return plan_drain(
@@ -85,12 +85,12 @@ async def drain_node(ctx: Request, request: r.DrainNodeRequest) -> r.PlanReply:
 
 
 async def return_vms(ctx: Request, request: r.ReturnVmsRequest) -> r.PlanReply:
-    """Begin to bring a node's VMs back; likewise."""
+    """Start migrating a node's VMs back, or return the operation that is already doing so."""
     check_node(ctx.core.state, request.name)
     which = request.which or r.Returning.PINNED
 
-    def same(one: OperationRecord) -> bool:
-        return one.kind is OperationKind.RETURN_VMS and one.target == request.name
+    def same(operation: OperationRecord) -> bool:
+        return operation.kind is OperationKind.RETURN_VMS and operation.target == request.name
 
     def plan(state: ClusterState, terms: Terms) -> Planned:
         return plan_return(state, request.name, terms, which, uncordon=request.uncordon)
@@ -102,10 +102,10 @@ async def return_vms(ctx: Request, request: r.ReturnVmsRequest) -> r.PlanReply:
 
 
 async def balance_cluster(ctx: Request, request: r.BalanceClusterRequest) -> r.PlanReply:
-    """Begin to even out the load of the nodes; likewise."""
+    """Start rebalancing the cluster, or return the operation that is already doing so."""
 
-    def same(one: OperationRecord) -> bool:
-        return one.kind is OperationKind.BALANCE_CLUSTER
+    def same(operation: OperationRecord) -> bool:
+        return operation.kind is OperationKind.BALANCE_CLUSTER
 
     def plan(state: ClusterState, terms: Terms) -> Planned:
         return plan_balancing(state, terms, request.moves)
@@ -125,17 +125,17 @@ async def _begun(
     movers: Movers,
     plan: Callable[[ClusterState, Terms], Planned],
 ) -> r.PlanReply:
-    """Begin an operation with several VMs, unless it is under way; a dry run proposes nothing.
+    """Start a multi-VM operation unless it is already running. A dry run proposes nothing.
 
-    :param same: whether an operation is the one that is wished for.
-    :param movers: the VMs that may have to move, whose nodes are asked first.
+    :param same: returns whether an operation is equivalent to the requested operation.
+    :param movers: returns the VMs that may have to migrate, which are measured first.
     """
     core, terms = ctx.core, Terms()
     warnings: tuple[str, ...] = ()
 
     def running(state: ClusterState) -> OperationRecord | None:
-        one = under_way(state)
-        return one if one is not None and same(one) else None
+        operation = under_way(state)
+        return operation if operation is not None and same(operation) else None
 
     def decide(state: ClusterState) -> Decision:
         nonlocal warnings
@@ -147,7 +147,7 @@ async def _begun(
     if (request.dry_run or ctx.repeated() is None) and running(core.state) is None:
         terms = await _terms(ctx, request, movers)
         if request.dry_run:
-            ctx.repeated()  # an id that another call has used is refused here as well
+            ctx.repeated()  # a dry run also rejects an ID that another request has used
             return _rehearsed(ctx, plan(core.state, terms))
     outcome = None if request.dry_run else await ctx.commit(decide)
     state = core.state
@@ -160,9 +160,9 @@ async def _begun(
 
 
 def _rehearsed(ctx: Request, planned: Planned) -> r.PlanReply:
-    """What would begin, also where another operation has to end before that."""
+    """Return the dry-run reply, even if another operation would have to end first."""
     state, (body, warnings) = ctx.core.state, planned
-    one = body.operation if isinstance(body, c.BeginPlan) else None
+    operation = body.operation if isinstance(body, c.BeginPlan) else None
     first = under_way(state)
     if isinstance(body, c.BeginPlan) and first is not None:
         ctx.judging.change(ctx.core, ctx.call, body)
@@ -170,15 +170,15 @@ def _rehearsed(ctx: Request, planned: Planned) -> r.PlanReply:
     else:
         ctx.rehearse(body)
     return r.PlanReply(
-        operation=None if one is None else view(one, state),
+        operation=None if operation is None else view(operation, state),
         changed=body is not None,
         warnings=warnings,
     )
 
 
 async def _terms(ctx: Request, request: Wish, movers: Movers) -> Terms:
-    """What the moves have to keep to, and what the VMs' nodes say of them."""
-    core, room = ctx.core, asyncio.Semaphore(ASKED_AT_ONCE)
+    """Collect the constraints for the migrations, including each VM's measurements."""
+    core, slots = ctx.core, asyncio.Semaphore(ASKED_AT_ONCE)
     known: dict[str, Measured] = {}
     forbidden: dict[str, frozenset[str]] = {}
     deadline_ms = 0
@@ -193,7 +193,7 @@ async def _terms(ctx: Request, request: Wish, movers: Movers) -> Terms:
     )
 
     async def ask(vm: VmRecord) -> None:
-        async with room:
+        async with slots:
             found = await measured(core, core.state.vms.get(vm.uuid, vm))
         if found is not None:
             known[vm.uuid] = Measured(bytes=found.disk_bytes, why_not_live=found.why_not_live)
@@ -205,7 +205,7 @@ async def _terms(ctx: Request, request: Wish, movers: Movers) -> Terms:
         await asyncio.gather(*map(ask, vms))
         for vm in vms:
             forbidden[vm.uuid] = barred(ctx, vm)
-            await asyncio.sleep(0)  # each takes a while where there are policies
+            await asyncio.sleep(0)  # evaluating policies is slow; do not block the event loop
     few = len(forbidden) * len(core.state.nodes) <= EXPLAINED
     return replace(terms, every=request.dry_run and few)
 

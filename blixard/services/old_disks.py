@@ -1,4 +1,4 @@
-"""The disks that recovered VMs have left on their old hosts: listed, and deleted by order."""
+"""Lists and deletes the old disks that VMs leave on their previous nodes after a failover."""
 
 from __future__ import annotations
 
@@ -14,51 +14,51 @@ from blixard.state.old_disks import state_of
 from blixard.state.silence import why_unknown
 
 REMOVAL_SECONDS = 10.0
-"""So long a caller waits for a node that answers to remove the files."""
+"""How long the call waits for a reachable node to remove the files."""
 
 
 async def list_old_disks(ctx: Request, request: r.ListOldDisksRequest) -> r.ListOldDisksReply:
-    """Those that match every filter, by their VM's name and then the oldest first."""
+    """List the old disks that match every filter, sorted by VM name and then oldest first."""
     state = ctx.core.state
     found = (
-        one
-        for one in sorted(state.old_disks.values(), key=_place)
-        if request.name in {"", one.name}
-        and request.node in {"", one.node}
-        and request.tenant in {"", one.owner}
+        disk
+        for disk in sorted(state.old_disks.values(), key=_place)
+        if request.name in {"", disk.name}
+        and request.node in {"", disk.node}
+        and request.tenant in {"", disk.owner}
     )
     shown, token = page(found, request, _place)
-    disks = tuple(_view(one, state) for one in shown)
+    disks = tuple(_view(disk, state) for disk in shown)
     return r.ListOldDisksReply(old_disks=disks, next_page_token=token)
 
 
 async def delete_old_disk(ctx: Request, request: r.DeleteOldDiskRequest) -> r.DeleteOldDiskReply:
-    """Order its removal, and wait a little for it."""
+    """Request deletion of an old disk, and wait briefly for it to complete."""
     core = ctx.core
     await ctx.commit(lambda _: Decision(body=DeleteOldDisk(id=request.id)))
     with suppress(TimeoutError):
         async with asyncio.timeout(REMOVAL_SECONDS):
             async for _ in core.consensus.watch():
-                one = core.state.old_disks.get(request.id)
-                if one is None or why_unknown(core.state, one.node):
+                disk = core.state.old_disks.get(request.id)
+                if disk is None or why_unknown(core.state, disk.node):
                     break
-    one = core.state.old_disks.get(request.id)
-    return r.DeleteOldDiskReply(old_disk=None if one is None else _view(one, core.state))
+    disk = core.state.old_disks.get(request.id)
+    return r.DeleteOldDiskReply(old_disk=None if disk is None else _view(disk, core.state))
 
 
-def _place(one: OldDiskRecord) -> tuple[str, int, str]:
-    return one.name, one.at_ms, one.id
+def _place(disk: OldDiskRecord) -> tuple[str, int, str]:
+    return disk.name, disk.at_ms, disk.id
 
 
-def _view(one: OldDiskRecord, state: ClusterState) -> OldDisk:
+def _view(disk: OldDiskRecord, state: ClusterState) -> OldDisk:
     return OldDisk(
-        id=one.id,
-        name=one.name,
-        node=one.node,
-        state=state_of(state, one),
-        at_ms=one.at_ms,
-        size_bytes=one.size_bytes,
-        paths=one.paths,
-        tenant=one.owner,
-        split_brain_at_ms=one.split_brain_at_ms or 0,
+        id=disk.id,
+        name=disk.name,
+        node=disk.node,
+        state=state_of(state, disk),
+        at_ms=disk.at_ms,
+        size_bytes=disk.size_bytes,
+        paths=disk.paths,
+        tenant=disk.owner,
+        split_brain_at_ms=disk.split_brain_at_ms or 0,
     )

@@ -1,4 +1,4 @@
-"""OperationService, and the moves of VMs that it tells of."""
+"""Implements MigrateVm, and OperationService, which reports on and controls migrations."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ TIDY_SECONDS = 5.0
 
 
 async def migrate_vm(ctx: Request, request: r.MigrateVmRequest) -> r.MigrateVmReply:
-    """Begin to move a VM; a dry run decides and proposes nothing."""
+    """Start migrating a VM. A dry run plans the migration but proposes nothing."""
     await _tidied(ctx.core, request)
     vm = ctx.core.state.vm(request.vm_name)
     move = Move(
@@ -61,7 +61,7 @@ async def migrate_vm(ctx: Request, request: r.MigrateVmRequest) -> r.MigrateVmRe
 
 
 def _planned(state: ClusterState, move: Move, files: int) -> c.BeginMigration:
-    """The order for a move to a node whose disk has room for so many bytes of files.
+    """Return the command for a migration to a node with disk space for `files` bytes.
 
     :raises BlixardError: as plan_move.
     """
@@ -78,27 +78,29 @@ def _planned(state: ClusterState, move: Move, files: int) -> c.BeginMigration:
 
 
 async def list_operations(ctx: Request, request: r.ListOperationsRequest) -> r.ListOperationsReply:
-    """The operations that match every filter, the newest first.
+    """List the operations that match every filter, newest first.
 
-    Those of a VM are found by the name that it has now; of one that is gone, by what it had.
+    An existing VM is matched by its current name, a deleted VM by the name in the operation.
     """
     state = ctx.core.state
     vm = state.vm(request.vm_name)
     found = (
-        one
-        for one in reversed(state.operations_sorted())
-        if (one.vm == vm.uuid if vm else request.vm_name in {"", one.name})
-        and request.node in {"", one.source, one.target}
-        and request.tenant in {"", one.owner}
-        and not (request.running and one.ended)
+        operation
+        for operation in reversed(state.operations_sorted())
+        if (operation.vm == vm.uuid if vm else request.vm_name in {"", operation.name})
+        and request.node in {"", operation.source, operation.target}
+        and request.tenant in {"", operation.owner}
+        and not (request.running and operation.ended)
     )
-    shown, token = page(found, request, lambda one: ("", one.created_at_ms, one.id), falling=True)
-    operations = tuple(view(one, state) for one in shown)
+    shown, token = page(
+        found, request, lambda operation: ("", operation.created_at_ms, operation.id), falling=True
+    )
+    operations = tuple(view(operation, state) for operation in shown)
     return r.ListOperationsReply(operations=operations, next_page_token=token)
 
 
 async def get_operation(ctx: Request, request: r.GetOperationRequest) -> r.OperationReply:
-    """One operation, at once or when it is over."""
+    """Return an operation, optionally waiting until it has ended."""
     core, found = ctx.core, _known(ctx.core.state, request.id)
     if request.wait_seconds and not found.ended:
         try:
@@ -120,11 +122,11 @@ async def get_operation(ctx: Request, request: r.GetOperationRequest) -> r.Opera
 async def follow_operation(
     ctx: Request, request: r.FollowOperationRequest
 ) -> AsyncGenerator[r.OperationReply, None]:
-    """The operation as it is, and after each change, until it is over."""
+    """Stream an operation's current state and every change, until it ends."""
     last: Operation | None = None
     async for _ in ctx.core.consensus.watch():
         now = _known(ctx.core.state, request.id)
-        if (seen := view(now, ctx.core.state)) != last:  # of several VMs, each move counts
+        if (seen := view(now, ctx.core.state)) != last:  # the view includes child migrations
             yield r.OperationReply(operation=seen)
             last = seen
         if now.ended:
@@ -132,7 +134,7 @@ async def follow_operation(
 
 
 async def cancel_operation(ctx: Request, request: r.CancelOperationRequest) -> r.OperationReply:
-    """Order its end."""
+    """Request cancellation of an operation."""
 
     def decide(state: ClusterState) -> Decision:
         _known(state, request.id)
@@ -143,7 +145,7 @@ async def cancel_operation(ctx: Request, request: r.CancelOperationRequest) -> r
 
 
 async def resolve_operation(ctx: Request, request: r.ResolveOperationRequest) -> r.OperationReply:
-    """Let the target's copy go on."""
+    """Finish a migration whose source is down by resuming the VM on the target."""
 
     def decide(state: ClusterState) -> Decision:
         _known(state, request.id)
@@ -154,7 +156,7 @@ async def resolve_operation(ctx: Request, request: r.ResolveOperationRequest) ->
 
 
 async def admit_migration(ctx: Request, request: r.AdmitMigrationRequest) -> r.AdmitMigrationReply:
-    """How the guest of an operation gets here; asked by the daemon of its source."""
+    """Admit an incoming migration and return how to connect. Only the source node may call."""
     found = _known(ctx.core.state, request.id)
     if found.source != ctx.call.asked or found.target != ctx.core.node:
         raise BlixardError(
@@ -166,9 +168,10 @@ async def admit_migration(ctx: Request, request: r.AdmitMigrationRequest) -> r.A
 
 
 async def _tidied(core: Core, request: r.MigrateVmRequest) -> None:
-    """Wait a moment for what an earlier move has left where the VM may go now.
+    """Wait briefly until an earlier migration's leftovers are removed from possible targets.
 
-    Its node removes that as soon as the move is over: who moves a VM there and back need not care.
+    A node removes leftovers as soon as a migration ends. Waiting for that lets a caller migrate a
+    VM away and immediately back.
     """
 
     def is_left() -> bool:
@@ -201,7 +204,7 @@ def _known(state: ClusterState, name: str) -> OperationRecord:
 
 
 def barred(ctx: Request, vm: VmRecord) -> frozenset[str]:
-    """The nodes to which policies forbid the caller to bring a VM."""
+    """Return the nodes to which policies forbid the caller to migrate a VM."""
     state = ctx.core.state
     if not state.policies:
         return frozenset()

@@ -1,4 +1,4 @@
-"""What a VM's move will take, and whether it can be: its node is asked before it begins."""
+"""Checks that a migration is feasible and estimates it, by measuring the VM on its node."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from blixard.state.cluster import ClusterState
 from blixard.vm.migrating import UNRESPONSIVE
 
 ANSWER_SECONDS = 5.0
-"""How long a node has to measure a VM: a plan is worth something without that, too."""
-_BLOCK = 512  # the unit of st_blocks, whatever the file system's is
+"""How long a node may take to measure a VM. Planning continues without the measurement."""
+_BLOCK = 512  # the unit of st_blocks, regardless of the file system's block size
 
 
 async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
-    """What the VM's node says of it; None where it says nothing.
+    """Measure the VM of a planned migration. Return None if its node does not respond.
 
-    :raises BlixardError: FAILED_PRECONDITION where the guest is to move while it runs, and cannot,
-        or where its process hangs.
+    :raises BlixardError: FAILED_PRECONDITION if a live migration is planned but impossible, or if
+        the guest's process hangs.
     """
     vm = core.state.vms[planned.vm]
     try:
@@ -44,7 +44,7 @@ async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
 
 
 async def measured(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
-    """What the VM's node says of it, for a plan; None where it says nothing.
+    """Measure a VM for a multi-VM plan. Return None if its node does not respond.
 
     A plan never migrates a running guest offline, so `why_not_live` includes the remedy.
     """
@@ -60,7 +60,7 @@ async def measured(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
 
 
 async def _ask_node(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
-    """:raises BlixardError: only if the guest's process hangs."""
+    """Query the VM's node. :raises BlixardError: only if the guest's process hangs."""
     try:
         async with asyncio.timeout(ANSWER_SECONDS):
             if vm.node == core.node:
@@ -79,10 +79,11 @@ async def _ask_node(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
 def forecast(
     state: ClusterState, planned: OperationRecord, seen: r.MeasureVmReply | None
 ) -> tuple[OperationRecord, int]:
-    """A planned move with its bytes, its rate and what comes first, and the seconds that it will
-    take; 0 stands for what is not known.
+    """Return the migration with its estimated size, rate and notes, and its duration in seconds.
 
-    :param seen: as `look` has it.
+    Unknown values are 0.
+
+    :param seen: the result of `look`.
     """
     progress, expected = Progress(), move_time.Expected()
     if seen is not None:
@@ -94,7 +95,7 @@ def forecast(
 
 
 async def measure_vm(ctx: Request, request: r.MeasureVmRequest) -> r.MeasureVmReply:
-    """How much of a VM is on this node; asked by the node that plans its move."""
+    """Measure a local VM's disk usage. Called by the node that plans its migration."""
     core, vm = ctx.core, ctx.core.vm(request.name)
     if vm.node != core.node:
         raise BlixardError(Code.UNAVAILABLE, f"VM {vm.name} is on node {vm.node}")
@@ -108,7 +109,7 @@ async def _measured(core: Core, vm: VmRecord) -> r.MeasureVmReply:
 
 
 def _allocated(directory: Path, volumes: Iterable[Path]) -> int:
-    """The bytes that files take up; those that are gone by now take none."""
+    """Return the bytes allocated to the files, ignoring files that have disappeared."""
     total = 0
     for path in (*_files(directory), *volumes):
         try:

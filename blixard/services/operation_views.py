@@ -1,4 +1,4 @@
-"""Operations as callers see them. Pure."""
+"""Builds the API views of operations. Does no I/O."""
 
 from __future__ import annotations
 
@@ -21,18 +21,20 @@ from blixard.state.cluster import ClusterState
 
 
 def view(record: OperationRecord, state: ClusterState) -> Operation:
-    """An operation; one with several VMs has what is known of their moves."""
-    one = _view(record)
+    """Return the view of an operation. A multi-VM operation includes its migrations' progress."""
+    operation = _view(record)
     if record.plan is UNSET:
         if not (waiting := why_waiting(state, record)):
-            return one
-        return replace(one, message=waiting, seconds_left=0, waits_for=awaited_node(state, record))
+            return operation
+        return replace(
+            operation, message=waiting, seconds_left=0, waits_for=awaited_node(state, record)
+        )
     steps = tuple(_step(step, state) for step in record.plan.steps)
     progress, left = _together(record.plan.steps, steps, state), 0
     if not record.ended and (missing := progress.bytes_total - progress.bytes_done) > 0:
         rate = progress.bytes_per_second
         left = -(-missing // rate) if rate else move_time.expected(state, record, missing).seconds
-    return replace(one, tenant="", steps=steps, progress=progress, seconds_left=left)
+    return replace(operation, tenant="", steps=steps, progress=progress, seconds_left=left)
 
 
 def _view(record: OperationRecord) -> Operation:
@@ -61,7 +63,7 @@ def _view(record: OperationRecord) -> Operation:
 
 
 def _step(step: StepRecord, state: ClusterState) -> OperationStep:
-    """What becomes of a VM; what its move says of the bytes is newer than the plan."""
+    """Return the view of a step, preferring its migration's byte count to the plan's estimate."""
     known = _progress(step, state).bytes_total or step.bytes
     return OperationStep(
         name=step.name,
@@ -75,7 +77,7 @@ def _step(step: StepRecord, state: ClusterState) -> OperationStep:
 
 
 def _progress(step: StepRecord, state: ClusterState) -> Progress:
-    """How far the move of a VM is; nothing where there is none."""
+    """Return the progress of a step's migration; empty if the step has no migration."""
     move = None if step.operation is UNSET else state.operations.get(step.operation)
     return Progress() if move is None else move.progress
 
@@ -83,7 +85,7 @@ def _progress(step: StepRecord, state: ClusterState) -> Progress:
 def _together(
     records: Iterable[StepRecord], steps: Iterable[OperationStep], state: ClusterState
 ) -> Progress:
-    """How far all moves are. The guest that stands still longest counts."""
+    """Return the combined progress of all migrations. The downtime is the maximum."""
     done = total = rate = downtime = 0
     for record, step in zip(records, steps, strict=True):
         progress = _progress(record, state)

@@ -1,7 +1,7 @@
-"""Long lists in pages. Pure.
+"""Paginates lists. Does no I/O.
 
-A page's token is the place of its last item in the list's order. So it is good at any node and for
-ever, and what comes or goes between two pages shifts nothing.
+A page token is the sort key of the page's last item. It is therefore valid on every node and never
+expires, and items added or removed between two requests do not shift the pages.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from blixard.model.validate import shown
 T = TypeVar("T")
 
 Place = tuple[str, int, str]
-"""What a list is sorted by; no two of its items have the same."""
+"""The sort key of an item, unique within a list."""
 
 
 class Paged(Protocol):
@@ -28,25 +28,27 @@ class Paged(Protocol):
 
     @property
     def page_size(self) -> int:
-        """At most so many items; 0: all."""
+        """The maximum number of items; 0 means all."""
         ...
 
     @property
     def page_token(self) -> str:
-        """Of the page before; empty for the first."""
+        """The token returned with the previous page; empty for the first page."""
         ...
 
 
 def page(
     items: Iterable[T], request: Paged, place: Callable[[T], Place], *, falling: bool = False
 ) -> tuple[tuple[T, ...], str]:
-    """The items that a request asks for, and the token of the page after them; '' for none.
+    """Return the requested page and the token for the next page ('' if there is none).
 
-    :param items: sorted by `place`, the greatest first where `falling`.
+    :param items: sorted by `place`, in descending order if `falling` is set.
     """
     if request.page_token:
         last = _place(request.page_token, "page_token")
-        items = dropwhile(lambda one: place(one) >= last if falling else place(one) <= last, items)
+        items = dropwhile(
+            lambda item: place(item) >= last if falling else place(item) <= last, items
+        )
     if not request.page_size:
         return tuple(items), ""
     found = tuple(islice(items, request.page_size + 1))
@@ -66,4 +68,4 @@ PAGED = {
     "page_size": NO_RULE._replace(keywords={"description": "At most so many; 0: all."}),
     "page_token": if_given(Rule(_place, {"description": "The `next_page_token` of a reply."})),
 }
-"""The rules of a request's two fields."""
+"""The validation rules for the two pagination fields."""

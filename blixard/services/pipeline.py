@@ -1,6 +1,7 @@
-"""A request's way: who, may, syntax, decision, commit. Written once, so that no wire skips one.
+"""Runs each call through authentication, authorization, validation and its handler.
 
-Deadlines, cancellation and counting are the wires' common rules (transport.calls).
+All transports share this pipeline, so that none can skip a stage. Deadlines, cancellation and
+call metrics are implemented in `blixard.transport.calls`.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ from blixard.services.stopping import Stopping
 from blixard.state.results import FUTURE_SLACK_MS, taken_from_ms
 
 HEALTH = "ClusterService/HealthCheck"
-"""The one method that answers before the daemon is ready, and says why it is not."""
+"""The only method that clients can call before the daemon is ready. It reports the reason."""
 WITHOUT_MAJORITY = frozenset(
     {
         *(HEALTH, "MemberService/ListMembers"),
@@ -61,10 +62,10 @@ WITHOUT_MAJORITY = frozenset(
         *("MemberService/GetTransportStatus", "MemberService/LocateMember"),
     }
 )
-"""About what this node knows, or is: they are asked where the cluster cannot decide."""
+"""Methods that concern only the local node or its view, and so must work without quorum."""
 
 SCOPES_MAX = 256
-"""So many sets of tenants have their view of the state kept."""
+"""Maximum number of tenant sets whose scoped view of the state is cached."""
 
 _CLUSTER = (policy.CLUSTER,)
 _caller_of = lru_cache(maxsize=1024)(caller_certificate.read)
@@ -72,12 +73,13 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 class Pipeline:
-    """The dispatcher that every wire binds to (services.call.Dispatcher).
+    """The dispatcher that runs calls on this node; implements `blixard.services.call.Dispatcher`.
 
-    :param readiness: says why the daemon does not serve yet, or ''.
-    :param decides: whether it can lead the cluster all the same, as while it has no hypervisor.
-    :param rates: how many calls each caller may make; None: there is no limit.
-    :param before_metrics: brings gauges up to date before they are read.
+    :param readiness: returns the reason why the daemon is not ready, or ''.
+    :param decides: returns whether the node can act as leader although it is not ready, for
+        example while the hypervisor is unavailable.
+    :param rates: the rate limit per caller; None means unlimited.
+    :param before_metrics: updates the gauges before they are read.
     """
 
     def __init__(
@@ -134,15 +136,17 @@ class Pipeline:
     async def paced(
         self, call: Call, items: AsyncGenerator[Value, None]
     ) -> AsyncGenerator[Value, None]:
-        """The items of a call. They end with the caller's token, when their VM moves to a tenant
-        that is not the caller's, and when the node stops if they would go on for ever.
+        """Yield the items of a stream for as long as the caller may receive them.
+
+        The stream ends when the caller's token is revoked or expires, or when the VM moves to a
+        tenant outside the caller's scope. An open-ended stream also ends when the node stops.
         """
         vm = self._vm(call)
         if call.accepted is not None:
             call.accepted()
         async with aclosing(items):
             while True:
-                # Around each item alone: an item under way to the caller is not cut off.
+                # The limits cover only the wait, so an item that is being sent is not cut off.
                 async with self.sessions.limit(call.principal, vm), self._limit(call):
                     item = await anext(items, None)
                 if item is None:
@@ -150,7 +154,7 @@ class Pipeline:
                 yield item
 
     def _vm(self, call: Call) -> VmRecord | None:
-        """The VM that a stream is about, where its caller may lose it."""
+        """Return the VM of a stream if a tenant transfer could end the caller's access to it."""
         if not call.principal.tenants or call.method.service != "VmService":
             return None
         record = named(call, self.seen_by(call.principal).state).get(THING)
@@ -160,10 +164,10 @@ class Pipeline:
         return self.stopping.limit() if call.method.waits else nullcontext()
 
     def admit(self, call: Call) -> Request:
-        """The stages that refuse. Who is denied is recorded, and whatever a host fails with that
-        would become a member.
+        """Authorize and validate a call, and return the context for its handler.
 
-        The request id of the call in it is drawn where the caller gave none.
+        Denials are recorded in the audit log, as is any failure of a host that tries to join.
+        A call that changes the replicated state gets a generated request ID if it has none.
         """
         try:
             return self._admitted(call)
@@ -173,11 +177,11 @@ class Pipeline:
             raise
 
     def _admitted(self, call: Call) -> Request:
-        """May the caller, is the request well-formed, is its id good."""
+        """Check authorization, readiness, the request's syntax and the request ID."""
         if (request := respelled(call.request)) is not call.request:
             call = replace(call, request=request)
         core = self.seen_by(call.principal)
-        if not self.judge.behind(core.state):  # else it is judged before anything is done for it
+        if not self.judge.behind(core.state):  # otherwise authorized after the policies compile
             self._judging.admit(core, call)
         validate.caller(call.caller)
         if (reason := self._readiness()) and not self._answers(call):
@@ -194,28 +198,28 @@ class Pipeline:
         return Request(core=core, call=call, digest=binding, judging=self._judging)
 
     def _answers(self, call: Call) -> bool:
-        """Whether a call is answered before the node is ready: it may have to lead the others."""
+        """Return whether to serve a call before the node is ready, which a leader may have to."""
         for_others = call.asked and call.method.where is Where.LEADER
         return call.method.key == HEALTH or (bool(for_others) and self._decides())
 
     def seen_by(self, principal: Principal) -> Core:
-        """The parts of this node, with the state as a principal sees it."""
+        """Return the node context with the state restricted to the principal's tenants."""
         if not principal.tenants:
             return self._core
         return self._scoped(principal.tenants)
 
     def _request_id(self, given: str) -> str:
-        """A good id: drawn where none was given, refused where it is outside the window.
+        """Return the given request ID, or a new ID if none was given.
 
-        One that is drawn here is new, whatever the clock was when the newest change was made: it
-        is dated so that its result cannot count as forgotten.
+        An ID outside the window for which results are stored is rejected. A generated ID is dated
+        inside that window, even if the newest change was made with a clock that ran ahead.
         """
         now_ms, window_ms = self._core.now_ms(), self._core.state.result_window_ms
         from_ms = taken_from_ms(self._core.state, now_ms)
         if not given:
             return ids.new(max(now_ms, from_ms), self._core.random(ids.RANDOM_BYTES))
         issued_ms = ids.issued_at_ms(given)
-        # By which of the clocks it is dated that may be right.
+        # The ID may be dated by any of the clocks that could be correct.
         ago_ms = [time_ms - issued_ms for time_ms in self._core.clocks.times_ms()]
         if issued_ms >= from_ms and any(-FUTURE_SLACK_MS <= ago <= window_ms for ago in ago_ms):
             return given
@@ -242,7 +246,7 @@ class Pipeline:
                 f"{(from_ms - issued_ms) // 1000 + 1} s is taken",
                 field="request_id",
             )
-        # Another node may have drawn it, and dated it as above.
+        # Another node may have generated the ID and dated it `from_ms`, as above.
         if issued_ms - max(now_ms, from_ms) > FUTURE_SLACK_MS:
             ahead_ms = issued_ms - now_ms
             raise invalid(
@@ -253,20 +257,20 @@ class Pipeline:
         return given
 
     async def _linearize(self, call: Call) -> None:
-        """What is read or judged has everything in it that was acknowledged before the call."""
+        """Wait until the state and policies include every change acknowledged before the call."""
         if call.method.key not in WITHOUT_MAJORITY:
             await self._core.consensus.read_index()
         if self.judge.behind(self._core.state):
             await self.judge.prepare(self._core.state)
 
     def unix_principal(self, uid: int | None) -> Principal:
-        """Whoever may open the socket."""
+        """Return the principal of a caller on the Unix socket, whose file mode controls access."""
         return identity.from_unix_peer(uid, "" if uid is None else self._user_name(uid))
 
     def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
-        """The principal of an API token or an enrolment token, which makes one call more.
+        """Return the principal of an API or enrolment token, and count the call against its rate.
 
-        A wire asks once a call, before it reads or decodes more.
+        A transport calls this once per call, before reading or decoding the rest of the request.
         """
         principal = self._principal(bearer)
         if counted:
@@ -274,16 +278,16 @@ class Pipeline:
         return principal
 
     def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
-        """The principal of a caller's certificate (DER), which makes one call more."""
-        shown = _caller_of(certificate)
-        record = self._core.state.tokens.get(shown.id)
-        principal = identity.from_certificate(shown, record, now_ms=self._core.now_ms())
+        """Return the principal of a client certificate (DER); count the call against its rate."""
+        claimed = _caller_of(certificate)
+        record = self._core.state.tokens.get(claimed.id)
+        principal = identity.from_certificate(claimed, record, now_ms=self._core.now_ms())
         if counted:
             self._rates.spend(principal, time.monotonic())
         return principal
 
     def ticket(self, principal: Principal, method_key: str, name: str) -> str:
-        """A ticket for the caller's token. What that may do is judged when the ticket is used."""
+        """Issue a ticket for the caller's token. Authorization happens when the ticket is used."""
         if not principal.token:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -296,30 +300,30 @@ class Pipeline:
         )
 
     def redeem(self, ticket: str, method_key: str, name: str) -> Principal:
-        """The principal of the token that a ticket stands for; asking for it was the call."""
+        """Return the principal of a ticket's token. The rate limit was applied at issue."""
         now_ms = self._core.now_ms()
         token = self._tickets.take(ticket, method_key, name, now_ms=now_ms)
         return identity.from_ticket(self._core.state.tokens.get(token), now_ms=now_ms)
 
     def _principal(self, bearer: str) -> Principal:
         if bearer.startswith(enrolment.PREFIX):
-            shown = enrolment.parse(bearer)
-            known = self._core.state.enrolments.get(shown.id)
-            return identity.from_enrolment(shown, known, ca_sha256=self._core.ca_sha256)
+            claimed = enrolment.parse(bearer)
+            known = self._core.state.enrolments.get(claimed.id)
+            return identity.from_enrolment(claimed, known, ca_sha256=self._core.ca_sha256)
         presented = tokens.parse(bearer)
         record = self._core.state.tokens.get(presented.id)
         return identity.from_token(presented, record, now_ms=self._core.now_ms())
 
     def observe(self, wire: str, method_key: str, code: str) -> None:
-        """Record what was denied before the caller was known."""
+        """Record a call that was denied before the caller was authenticated."""
         record_unauthenticated(self._core, wire, method_key, code)
 
     def readiness(self) -> str:
-        """Why the daemon is not ready, or ''; it answers reads while its clock alone is wrong."""
+        """Return why the daemon is not ready, or ''. A wrong clock does not prevent reads."""
         return self._readiness() or self._core.clocks.trouble
 
     async def metrics_text(self, principal: Principal) -> bytes:
-        """The metrics in Prometheus text format."""
+        """Return the metrics in Prometheus text format."""
         right = policy.Permission.METRICS
         self.judge.check(self._core.state, principal, right, _CLUSTER, right.value)
         await self._before_metrics()
@@ -327,14 +331,14 @@ class Pipeline:
 
 
 def digest(call: Call, secrets: SecretBox) -> str:
-    """What binds a request id to one request: method, caller and content.
+    """Return the hash of method, caller and content that binds a request ID to its request.
 
-    It is stored, so user-data goes in by its keyed fingerprint: the plain hash of a request
-    that is known but for a password would let anybody try passwords.
+    The digest is stored, so secrets such as user-data are replaced by keyed fingerprints. With a
+    plain hash, anyone who knew the rest of the request could guess passwords offline.
     """
     request: Any = call.request
     if isinstance(request, JoinClusterRequest):
-        # A repeated request is the same one some time later.
+        # These fields may differ between retries of the same request.
         request = replace(request, now_ms=0, shows="")
     if isinstance(request, FetchVmImageRequest):
         hidden = {name: secrets.fingerprint(value) for name, value in request.headers.items()}

@@ -1,4 +1,4 @@
-"""How full nodes may be: shown and set; and the warnings where they are fuller."""
+"""Gets and sets the capacity and overcommit rules, and warns about nodes that exceed them."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ LIMITS = frozenset({"memory_per_mille", "cpus_per_mille", "host_memory_mib", "fr
 async def get_placement_rules(
     ctx: Request, request: r.GetPlacementRulesRequest
 ) -> r.PlacementRulesReply:
-    """The rules, and the nodes that are fuller."""
+    """Return the rules, with a warning for each node that exceeds them."""
     return _reply(ctx.core.state, changed=False)
 
 
 async def set_placement_rules(
     ctx: Request, request: r.SetPlacementRulesRequest
 ) -> r.PlacementRulesReply:
-    """Change the rules that are named. Who sets a limit means it, unless they say otherwise."""
+    """Change the masked rules. Setting a limit enables enforcement, unless `enforced` is given."""
     given = {name: getattr(request.rules, name) for name in request.update_mask}
     if LIMITS & given.keys():
         given.setdefault("enforced", True)
@@ -43,7 +43,7 @@ async def set_placement_rules(
 
 def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
     rules = state.placement_rules
-    if state.level < c.PLACEMENT_LEVEL:  # nothing counts until all members know how
+    if state.level < c.PLACEMENT_LEVEL:  # not enforced until all nodes support the rules
         rules = replace(rules, enforced=False)
     return r.PlacementRulesReply(
         rules=rules, changed=changed, warnings=tuple(_too_full(state, rules))
@@ -51,7 +51,7 @@ def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
 
 
 def _too_full(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
-    """The nodes whose guests have more than they may: nothing is taken from them."""
+    """Yield a warning for each exceeded limit. Running guests are never stopped for this."""
     then = "no more can start there" if rules.enforced else "VMs that start there get a warning"
     for name in sorted(state.nodes):
         load = capacity.load(state, name)

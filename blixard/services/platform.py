@@ -1,4 +1,4 @@
-"""The machine and the CPU that new VMs get: shown, and raised to what all members have."""
+"""Shows and raises the CPU baseline (platform): the CPU model and machine type of new VMs."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from blixard.state.cluster import ClusterState
 
 
 async def get_platform(ctx: Request, request: r.GetPlatformRequest) -> r.PlatformReply:
-    """What the members have, what VMs use, and what raising it would bring."""
+    """Return the current and the newest possible baseline, node capabilities and usage by VMs."""
     return _reply(ctx.core.state, changed=False)
 
 
 async def raise_platform(ctx: Request, request: r.RaisePlatformRequest) -> r.PlatformReply:
-    """Have new VMs get the newest platform that all members can give them."""
+    """Give new VMs the newest baseline that all nodes support."""
 
     def decide(state: ClusterState) -> Decision:
         ctx.check_level(c.PLATFORM_LEVEL)
@@ -33,7 +33,7 @@ async def raise_platform(ctx: Request, request: r.RaisePlatformRequest) -> r.Pla
         return Decision(body=None if same else c.PutPlatform(platform=found))
 
     if request.dry_run:
-        ctx.repeated()  # an id that another call has used is refused here as well
+        ctx.repeated()  # a dry run also rejects an ID that another request has used
         body = decide(ctx.core.state).body
         ctx.rehearse(body)
         return _reply(ctx.core.state, changed=body is not None)

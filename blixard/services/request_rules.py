@@ -1,7 +1,7 @@
-"""The table of request fields: what each has to be, for the daemon's checks and the API's document.
+"""Defines the rule for each request field, used for validation and for the OpenAPI document.
 
-Rules over several fields are in :mod:`blixard.services.checks`. Fields that any value of their type
-suits are not listed.
+Rules that span several fields are in :mod:`blixard.services.checks`. Fields that accept any value
+of their type are not listed.
 """
 
 from __future__ import annotations
@@ -60,13 +60,13 @@ OPERATION_ID_MAX = 32
 REASON_MAX = 256
 STORE_NAME_MAX = 128
 SIZE_MAX = 2**63 - 1
-"""Of sizes and offsets: the OpenAPI document has no numbers without a sign."""
+"""The maximum for sizes and offsets, because OpenAPI has no unsigned integers."""
 
 
 def _said(missing: str, rule: Rule = NO_RULE, **least: int) -> Rule:
-    """The rule for a field that must be there; `missing` tells what belongs into it.
+    """Return the rule for a required field. `missing` describes the expected value.
 
-    :param least: the keyword that says so of a text or a list.
+    :param least: the JSON Schema keyword that requires a non-empty string or list.
     """
 
     def check(value: Any, field: str) -> None:
@@ -91,7 +91,7 @@ def _not_paused(right: str) -> Rule:
 
 
 def _one_of(known: frozenset[str]) -> Rule:
-    """Empty, or one of these: what is mistyped would match nothing, and look like nobody's deed."""
+    """Return a rule that accepts '' or a known value; a typo would silently match no events."""
 
     def check(value: str, field: str) -> None:
         if value and value not in known:
@@ -140,7 +140,7 @@ _QUOTA = {"tenant": _said("whose quota it is", governing.quota_of(_ANY_TENANT))}
 _VM = {"name": VM_NAME}
 _NEW_POWER = _not_paused("a new VM is running or stopped: pause it once it runs")
 _SPEC = {
-    "spec": NO_RULE._replace(required=True),  # which of its fields count depends on the mask
+    "spec": NO_RULE._replace(required=True),  # the mask determines which fields are validated
     "update_mask": Rule(
         v.mask, {"items": {"type": "string", "enum": sorted(set(BY_NAME) - {"name"})}}
     ),
@@ -164,7 +164,8 @@ _PLAN = {
 }
 _VOLUME = {"name": VM_NAME, "size_mib": VOLUME_SIZE}
 _SECRET = {"id": TOKEN_ID, "secret_sha256": SHA256}
-_FIRST_OF_STREAM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}  # the others have none
+# Only the first message of a stream has a name.
+_FIRST_OF_STREAM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}
 _POLICY_TEXT = {"text": governing.POLICY_TEXT}
 
 REQUESTS: Mapping[type, Mapping[str, Rule]] = {

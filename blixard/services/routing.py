@@ -1,7 +1,7 @@
-"""Which node of the cluster carries a call out: a dispatcher around the pipeline.
+"""Routes each call to the node that must run it, as a dispatcher that wraps the pipeline.
 
-Any node takes any call. What the method table says is done elsewhere is sent there once admitted
-here, under the request id that it has here. A call that another node sent is never sent on.
+Any node accepts any call. If the method table assigns the call to another node, the call is
+admitted locally and then forwarded with its request ID. A call is forwarded at most once.
 """
 
 from __future__ import annotations
@@ -28,31 +28,31 @@ from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
 
 RETRY_SECONDS = 30.0
-"""How long a leader is looked for on behalf of a caller that set no deadline."""
+"""How long to keep looking for a leader if the caller set no deadline."""
 
 _PAUSE_SECONDS = 0.5
 
 
 class Peers(Protocol):
-    """Has another member carry out a call, by its number.
+    """Forwards calls to other nodes, which are identified by number.
 
-    Deadline, request id, caller and principal go with it; cancelling it here cancels it there.
-    Errors are those of the other member, and UNAVAILABLE where it cannot be reached.
+    The deadline, request ID, caller, principal and cancellation are propagated. Errors are those
+    of the other node, or UNAVAILABLE if that node is unreachable.
     """
 
     async def unary(self, to: int, call: Call) -> Value:
-        """Run a UNARY or UPLOAD call there."""
+        """Run a UNARY or UPLOAD call on node `to`."""
         ...
 
     def stream(self, to: int, call: Call) -> AsyncGenerator[Value, None]:
-        """Run a SERVER_STREAM or BIDIRECTIONAL call there."""
+        """Run a SERVER_STREAM or BIDIRECTIONAL call on node `to`."""
         ...
 
 
 class Router:
     """The dispatcher of a node that may have peers.
 
-    :param number: from a node's name to its number; 0 where it is no member.
+    :param number: returns the number of a node by name, or 0 if it is not in the cluster.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class Router:
         self.metrics_text = pipeline.metrics_text
 
     async def unary(self, call: Call) -> Value:
-        """Run a call that has one reply, here or where it belongs, when it is the caller's turn."""
+        """Wait in the caller's queue, then run a single-reply call on the responsible node."""
         async with self._turns.turn(call):
             if call.method.kind is Kind.UNARY and not call.method.waits:
                 return await self._unary(call)
@@ -106,8 +106,8 @@ class Router:
         return await self._peers.unary(to, self._pipeline.admit(call).call)
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
-        """Run a call whose reply is a stream, here or where it belongs."""
-        if is_console(call) and not call.asked:  # members may join while it is open
+        """Run a streaming call on the responsible node."""
+        if is_console(call) and not call.asked:  # even with one node: others may join later
             return moving_on(call, self._stream_elsewhere, lambda: self._core.state)
         if isinstance(call.request, r.BackupVmRequest) and not call.asked:
             return self._backup(call)
@@ -124,12 +124,12 @@ class Router:
                 yield item
 
     async def _everywhere(self, call: Call) -> AsyncGenerator[Value, None]:
-        """The audit log, with what each other node denied."""
+        """Yield the audit log, merged with the denials that the other nodes recorded."""
         call, state = self._pipeline.admit(call).call, self._core.state
         assert isinstance(call.request, r.ListAuditEventsRequest)
         nodes = [node for node in sorted(state.nodes) if node != self._core.node]
         if call.request.from_index:
-            nodes = []  # only changes are wanted, and this node has them
+            nodes = []  # only changes are requested, and every node records those
         silent = {node for node in nodes if why_unknown(state, node)}
         others = {
             node: self._peers.stream(number, call)
@@ -155,14 +155,14 @@ class Router:
                 yield item
 
     def _alone(self) -> bool:
-        """Whether there is no other member."""
+        """Return whether this is the only node of the cluster."""
         standing = self._membership.standing()
         configuration = standing.configuration
         log = configuration.voters == (standing.node,) and not configuration.learners
         return log and len(self._core.state.members) <= 1
 
     async def _at_leader_or_here(self, call: Call) -> Value:
-        """Ask the leader, who knows most; where there is none, say what is known here."""
+        """Run the call on the leader, which knows most, or locally if that is not possible."""
         standing = self._membership.standing()
         if standing.leader and not standing.leads and not call.asked:
             with suppress(BlixardError):
@@ -170,7 +170,7 @@ class Router:
         return await self._pipeline.unary(call)
 
     async def _at_leader(self, call: Call) -> Value:
-        """Have the leader decide; another one where it falls, unless once might become twice."""
+        """Run the call on the leader; retry after a leader failure unless it could run twice."""
         if call.asked:
             return await self._as_leader(call)
         call = self._pipeline.admit(call).call
@@ -198,13 +198,13 @@ class Router:
                 await self._other_leader(standing, min(left, error.retry_after or _PAUSE_SECONDS))
 
     async def _as_leader(self, call: Call) -> Value:
-        """Decide for the node that was asked, which looks further if this one does not lead."""
+        """Run a forwarded call as leader. If this node is not the leader, the sender retries."""
         if not self._membership.standing().leads:
             raise _moved(f"{self._core.node} does not lead the cluster")
         return await self._pipeline.unary(call)
 
     async def _other_leader(self, tried: Standing, seconds: float) -> None:
-        """Wait until there is one, or for so long."""
+        """Wait until a different node is the leader, for at most `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 async for standing in self._membership.standings():
@@ -213,9 +213,9 @@ class Router:
                 await asyncio.sleep(seconds)
 
     def _member(self, call: Call) -> int:
-        """The other member that the call names; 0 where it is about this one, or nobody.
+        """Return the number of the node in `request.name`; 0 for this node or an unknown node.
 
-        As far as is known here: it is asked while the cluster cannot decide, too.
+        This uses the local state without a read barrier, because it must work without quorum.
         """
         request: Any = call.request
         if call.asked or request.name in ("", self._core.node):
@@ -223,14 +223,15 @@ class Router:
         return self._number(request.name)
 
     def _other(self, call: Call) -> int:
-        """The member called `node`, unless that is this one, or nobody."""
+        """Return the number of the node in `request.node`; 0 for this node or an unknown node."""
         request: Any = call.request
         return 0 if request.node in ("", self._core.node) else self._number(request.node)
 
     async def _holder(self, call: Call, where: Where) -> int:
-        """The member that has what the call is about; 0 where that is this one, or nobody.
+        """Return the number of the node with the call's VM, image or store; 0 to run locally.
 
-        :raises BlixardError: UNAVAILABLE where it is no member, or moved on meanwhile.
+        :raises BlixardError: UNAVAILABLE if that node is unreachable or has left the cluster, or
+            if the resource has moved since the call was forwarded.
         """
         await self._core.consensus.read_index()
         find = {Where.VM_NODE: _vm_node, Where.STORE_NODE: store_node}.get(where, _image_node)
@@ -246,13 +247,13 @@ class Router:
             raise BlixardError(
                 Code.UNAVAILABLE, f"it is on node {node}, which is no member of the cluster now"
             )
-        if why := why_unknown(seen, node):  # said at once, not after a timeout
+        if why := why_unknown(seen, node):  # fail immediately instead of after a timeout
             raise BlixardError(Code.UNAVAILABLE, f"it is on another node: {why}", field="node")
         return number
 
 
 def _where(call: Call) -> Where:
-    """What the table says; but only a wait for text on the console reads a file of the node's."""
+    """Return where to run a call. WaitVm needs the VM's node only to read the console log."""
     if isinstance(call.request, r.WaitVmRequest) and not call.request.console_text:
         return Where.HERE
     return call.method.where
@@ -264,7 +265,7 @@ def _vm_node(state: ClusterState, here: str, request: Any) -> str:
 
 
 def _image_node(state: ClusterState, here: str, request: Any) -> str:
-    """This node, if it holds the image or nobody does; of others one whose copy is whole."""
+    """Return this node if it has the image or no node does; else prefer an undamaged replica."""
     image = state.images.get(f"{request.name}:{request.version}")
     holders = () if image is None else image.holders
     if image is None or here in holders or not holders:

@@ -1,4 +1,4 @@
-"""What a schedule does with backups: takes them, and removes those that it does not keep."""
+"""Takes the backups of a schedule, and deletes those that its retention rules do not keep."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ from blixard.services.vm_backup_taking import take_backup
 
 
 class ScheduledBackups:
-    """reconcile.schedule_loop.Backups. :param propose: as this node."""
+    """Implements `blixard.reconcile.schedule_loop.Backups`.
+
+    :param propose: commits a command on behalf of this node.
+    """
 
     def __init__(
         self, core: Core, judge: Judge, propose: Callable[[c.Body], Awaitable[Outcome]]
@@ -42,7 +45,7 @@ class ScheduledBackups:
         self._core, self._judge, self._propose = core, judge, propose
 
     async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
-        """Take the backup with that id; warnings."""
+        """Take the backup with the given ID, and return its warnings."""
         if (vm := self._core.state.vms.get(uuid)) is None:
             raise BlixardError(Code.NOT_FOUND, "the VM was deleted before its backup began")
         await self._check(schedule, TAKE_BACKUP, of(vm))
@@ -62,12 +65,12 @@ class ScheduledBackups:
         return taken.warnings
 
     async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
-        """Whether that backup is in the store."""
-        there = await backups_of(self._core, uuid, store=schedule.spec.store)
-        return any(one.id == backup for one in there)
+        """Return whether the store has the backup with the given ID."""
+        stored = await backups_of(self._core, uuid, store=schedule.spec.store)
+        return any(existing.id == backup for existing in stored)
 
     async def prune(self, name: str, uuid: str) -> None:
-        """By the rules as they are now: a backup may have taken hours."""
+        """Apply the schedule's current retention rules, which may have changed during a backup."""
         core = self._core
         await core.consensus.read_index()
         schedule, vm = core.state.schedules.get(name), core.state.vms.get(uuid)
@@ -75,7 +78,7 @@ class ScheduledBackups:
             return
         store = schedule.spec.store
         verdicts = await retained(core, schedule, await backups_of(core, uuid, store=store))
-        going = [one.backup for one in verdicts if not one.kept_by]
+        going = [verdict.backup for verdict in verdicts if not verdict.kept_by]
         if not going:
             return
         await self._check(schedule, DELETE_BACKUPS, of(vm))
@@ -99,7 +102,7 @@ class ScheduledBackups:
     async def _denial(
         self, schedule: ScheduleRecord, method: str, vm: Resource
     ) -> BlixardError | None:
-        """The error if a policy forbids the schedule's author a method. It is audited."""
+        """Return and audit an error if a policy forbids the schedule's author to use a method."""
         core, author = self._core, author_of(schedule)
         state = core.state
         if self._judge.behind(state):
@@ -126,38 +129,42 @@ class ScheduledBackups:
 
 
 def author_of(schedule: ScheduleRecord) -> Principal | None:
-    """Who has set it last; None where no caller has."""
+    """Return the principal that last changed the schedule, or None if none is recorded."""
     return msgspec.msgpack.decode(schedule.author, type=Principal) if schedule.author else None
 
 
 async def retained(
     core: Core, schedule: ScheduleRecord, backups: Sequence[VmBackup]
 ) -> list[r.RetainedBackup]:
-    """Those of one VM's backups that are the schedule's, each with the rules that keep it.
+    """Return the backups of one VM that the schedule took, each with the rules that keep it.
 
-    Where any would go, those that stay are looked at: one that is not whole takes no place.
+    Before any backup expires, the kept backups are checked, so that a damaged backup does not
+    occupy a retention slot.
 
-    :param backups: oldest first. :raises BlixardError:
+    :param backups: oldest first.
+    :raises BlixardError: if the store cannot be read.
     """
-    own = {one.id: one for one in backups if took(core.state.cluster_id, schedule, one)}
-    zone, now_ms, whole = zone_or_utc(schedule.spec.time_zone), core.now_ms(), dict[str, bool]()
+    own = {backup.id: backup for backup in backups if took(core.state.cluster_id, schedule, backup)}
+    zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), core.now_ms(), dict[str, bool]()
     while True:
-        dated = [Dated(key, one.created_at_ms, whole.get(key, True)) for key, one in own.items()]
+        dated = [
+            Dated(key, backup.created_at_ms, intact.get(key, True)) for key, backup in own.items()
+        ]
         rules = kept(dated, schedule.spec.keep, now_ms, zone)
-        unseen = [own[key] for key in rules if key not in whole]
+        unseen = [own[key] for key in rules if key not in intact]
         if len(rules) == len(own) or not unseen:
             return [r.RetainedBackup(backup=own[key], kept_by=rules.get(key, ())) for key in own]
         async with core.backups.visit(schedule.spec.store) as visit:
-            whole |= await visit.run(partial(_wholeness, backups=unseen))
+            intact |= await visit.run(partial(_wholeness, backups=unseen))
 
 
 def _expiring(
     core: Core, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
 ) -> set[str]:
-    """The IDs of the backups that retention keeps now, and removes after one more backup.
+    """Return the IDs of the backups that retention keeps now but removes after one more backup.
 
-    These do not count against the quota, or a schedule that keeps as many backups as the quota
-    allows could never take another one.
+    These do not count against the quota. Otherwise a schedule that keeps as many backups as the
+    quota allows could never take another backup.
     """
     cluster_id, now_ms = core.state.cluster_id, core.now_ms()
     keep, zone = schedule.spec.keep, zone_or_utc(schedule.spec.time_zone)
@@ -171,20 +178,20 @@ def _expiring(
 
 
 def deletion(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBackups:
-    """For the audit log, before it is done."""
-    ids = tuple(one.id for one in backups)
+    """Return the command that records a deletion in the audit log before it happens."""
+    ids = tuple(backup.id for backup in backups)
     return NoteVmBackups(action="deleted", store=store, name=vm.name, tenant=vm.owner, backups=ids)
 
 
 def told(hindrance: str, schedule: ScheduleRecord) -> str:
-    """Why not all room was freed, for who sees a schedule: it may name another tenant's backup."""
+    """Return why not all space was freed. Tenants get no details, which may name other tenants."""
     return "not all room could be freed" if schedule.tenant else hindrance
 
 
 def _wholeness(store: Store, backups: Sequence[VmBackup]) -> dict[str, bool]:
-    """Whether all pieces are there, and none is known to be damaged. Blocks.
+    """Return, by ID, whether a backup has all its chunks and no known damage. Blocking.
 
-    Backups of one VM have most of their lists in common, and each is looked at once.
+    The backups of a VM share most of their chunk lists, so each list is checked only once.
     """
     lists: dict[str, bool] = {}
 
@@ -198,6 +205,6 @@ def _wholeness(store: Store, backups: Sequence[VmBackup]) -> dict[str, bool]:
             body = store.directory.manifest(label_of(backup)).body
         except (Damaged, FileNotFoundError):
             return False
-        return all(has(name) for _, one in body.contents() for name in one.lists.values())
+        return all(has(name) for _, content in body.contents() for name in content.lists.values())
 
-    return {one.id: is_whole(one) for one in backups}
+    return {backup.id: is_whole(backup) for backup in backups}

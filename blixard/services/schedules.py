@@ -1,4 +1,4 @@
-"""BackupScheduleService."""
+"""Implements BackupScheduleService, which manages backup schedules and their retention."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from blixard.state.schedules import covered
 from blixard.state.silence import why_unknown
 
 SURVEY_SECONDS = 3.0
-"""How long nodes have to say what stores they have."""
+"""How long to wait for the nodes to report their backup stores."""
 MISSING_SHOWN = 5
 
 Stores = Mapping[str, tuple[VmBackupStore, ...]]
@@ -50,7 +50,7 @@ Stores = Mapping[str, tuple[VmBackupStore, ...]]
 async def set_backup_schedule(
     ctx: Request, request: r.SetBackupScheduleRequest
 ) -> r.BackupScheduleReply:
-    """Make a schedule or change one; the same again changes nothing, not even its author."""
+    """Create or change a schedule. An identical request changes nothing, not even the author."""
     ctx.check_level(SCHEDULES_LEVEL)
     name, mask = request.spec.name, request.update_mask
     given = await in_thread(lambda: as_kept(request.spec))
@@ -79,7 +79,7 @@ async def set_backup_schedule(
         changed, state = body is not None, ctx.rehearse(body)
     else:
         changed, state = await ctx.commit(decide) is not None, ctx.core.state
-    if (record := state.schedules.get(name)) is None:  # a repeat, and it was deleted since
+    if (record := state.schedules.get(name)) is None:  # a retry, and the schedule is deleted by now
         return r.BackupScheduleReply(changed=changed)
     shown = _shown(state, record, ctx.core.now_ms())
     warnings = tuple(_warnings(shown, stores)) if changed else ()
@@ -89,7 +89,7 @@ async def set_backup_schedule(
 async def get_backup_schedule(
     ctx: Request, request: r.GetBackupScheduleRequest
 ) -> r.BackupScheduleReply:
-    """A schedule, and how it stands with each VM."""
+    """Return a schedule with its status for each VM."""
     state = ctx.core.state
     shown = _shown(state, _named(state, request.name), ctx.core.now_ms())
     return r.BackupScheduleReply(schedule=shown)
@@ -98,20 +98,22 @@ async def get_backup_schedule(
 async def list_backup_schedules(
     ctx: Request, request: r.ListBackupSchedulesRequest
 ) -> r.ListBackupSchedulesReply:
-    """Those that the caller sees, by name."""
+    """List the schedules that the caller can see, sorted by name."""
     state, now_ms = ctx.core.state, ctx.core.now_ms()
-    records = sorted(state.schedules.values(), key=lambda one: one.name)
-    wanted = (one for one in records if request.tenant in {"", one.tenant})
-    found, token = page(wanted, request, lambda one: (one.name, 0, ""))
-    # Apart from the loop: each may look at all VMs.
-    shown = await asyncio.to_thread(lambda: tuple(_shown(state, one, now_ms) for one in found))
+    records = sorted(state.schedules.values(), key=lambda record: record.name)
+    wanted = (record for record in records if request.tenant in {"", record.tenant})
+    found, token = page(wanted, request, lambda record: (record.name, 0, ""))
+    # Run in a thread, because each schedule may have to scan all VMs.
+    shown = await asyncio.to_thread(
+        lambda: tuple(_shown(state, record, now_ms) for record in found)
+    )
     return r.ListBackupSchedulesReply(schedules=shown, next_page_token=token)
 
 
 async def delete_backup_schedule(
     ctx: Request, request: r.DeleteBackupScheduleRequest
 ) -> r.BackupScheduleReply:
-    """Forget a schedule; its backups stay."""
+    """Delete a schedule. Its backups are kept."""
 
     def decide(state: ClusterState) -> Decision:
         revision = _named(state, request.name).revision
@@ -124,24 +126,26 @@ async def delete_backup_schedule(
 async def prune_backup_schedule(
     ctx: Request, request: r.PruneBackupScheduleRequest
 ) -> r.PruneBackupScheduleReply:
-    """Apply a schedule's retention to the VMs that it has, in the store as this node sees it."""
+    """Apply a schedule's retention rules to its VMs' backups, in this node's view of the store."""
     check_here(ctx)
     core, schedule = ctx.core, _named(ctx.core.state, request.name)
     store, of_vm = schedule.spec.store, dict[str, list[VmBackup]]()
     for backup in await backups_of(core, store=store):
         of_vm.setdefault(backup.uuid, []).append(backup)
     verdicts, going = [], []
-    for vm in sorted(covered(core.state, schedule), key=lambda one: one.name):
+    for vm in sorted(covered(core.state, schedule), key=lambda vm: vm.name):
         found = await retained(core, schedule, of_vm.get(vm.uuid, ()))
         verdicts += found
-        if backups := [one.backup for one in found if not one.kept_by]:
+        if backups := [verdict.backup for verdict in found if not verdict.kept_by]:
             _check_may_delete(ctx, vm, backups)
             going.append((vm, backups))
     if request.dry_run or not going:
         return r.PruneBackupScheduleReply(backups=tuple(verdicts))
     for vm, backups in going:
         await ctx.note(deletion(vm, store, backups))
-    freed = await delete_backups(core, [one for _, some in going for one in some], store=store)
+    freed = await delete_backups(
+        core, [backup for _, expired in going for backup in expired], store=store
+    )
     return r.PruneBackupScheduleReply(
         backups=tuple(verdicts),
         freed_bytes=freed.freed_bytes,
@@ -164,7 +168,7 @@ def _named(state: ClusterState, name: str) -> ScheduleRecord:
 
 
 def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleRecord | None) -> str:
-    """Whose VMs it has; '' for those of all."""
+    """Return the tenant whose VMs the schedule covers; '' for all tenants."""
     name, asked, principal = request.spec.name, request.tenant, ctx.call.principal
     if old is None and name in ctx.core.machine.state.schedules:
         why = f"the name {name} is taken: names are the whole cluster's, choose another"
@@ -172,36 +176,36 @@ def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleReco
     if old is None:
         return new_owner(principal, asked) if principal.tenants else asked
     if asked not in {"", old.tenant}:
-        whose = f"tenant {old.tenant}" if old.tenant else "all tenants"
-        why = f"schedule {name} has the VMs of {whose}, and stays so: make another one"
+        scope = f"tenant {old.tenant}" if old.tenant else "all tenants"
+        why = f"schedule {name} has the VMs of {scope}, and stays so: make another one"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="tenant")
     return old.tenant
 
 
 async def _survey(core: Core) -> Stores:
-    """The stores of each node that answers. Of this one's at least the names, should they hang."""
+    """Return the stores of each responding node. Hung local stores are listed by name only."""
     found = {core.node: tuple(VmBackupStore(name=name) for name in core.backups.paths)}
 
     async def ask(node: str) -> None:
         with suppress(BlixardError, TimeoutError):
             async with asyncio.timeout(SURVEY_SECONDS):
                 if node == core.node:
-                    looks = map(core.backups.describe, core.backups.paths)
-                    found[node] = tuple(await asyncio.gather(*looks))
+                    queries = map(core.backups.describe, core.backups.paths)
+                    found[node] = tuple(await asyncio.gather(*queries))
                 else:
                     reply = await core.ask(node, r.ListVmBackupStoresRequest(node=node))
                     assert isinstance(reply, r.ListVmBackupStoresReply)
                     found[node] = reply.stores
 
     await asyncio.gather(
-        *(ask(one) for one in core.state.nodes if not why_unknown(core.state, one))
+        *(ask(node) for node in core.state.nodes if not why_unknown(core.state, node))
     )
     return found
 
 
 def _store(asked: str, stores: Stores) -> str:
-    """The store that is meant. It is kept by name, for there may be more of them later."""
-    names = sorted({one.name for of_node in stores.values() for one in of_node})
+    """Resolve the store's name. A default is saved by name, because stores may be added later."""
+    names = sorted({store.name for of_node in stores.values() for store in of_node})
     if not names:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -223,12 +227,12 @@ def _shown(state: ClusterState, record: ScheduleRecord, now_ms: int) -> BackupSc
         tenant=record.tenant,
         author="" if author is None else author.describe(),
         next_at_ms=0 if record.spec.paused else next_turn(record, now_ms, zone),
-        vms=tuple(sorted(standing(state, record, now_ms, zone), key=lambda one: one.name)),
+        vms=tuple(sorted(standing(state, record, now_ms, zone), key=lambda vm: vm.name)),
     )
 
 
 def _warnings(schedule: BackupSchedule, stores: Stores) -> Iterator[str]:
-    """What is taken, and will not do what it seems to."""
+    """Yield warnings about a valid schedule that will not do what its author probably expects."""
     spec = schedule.spec
     if missing := [vm.name for vm in schedule.vms if vm.state is RunState.MISSING]:
         more = " and others" if len(missing) > MISSING_SHOWN else ""
@@ -238,6 +242,6 @@ def _warnings(schedule: BackupSchedule, stores: Stores) -> Iterator[str]:
     if spec.keep == Retention():
         yield "it keeps all of its backups until the store is full: say how many to keep"
     for node, of_node in sorted(stores.items()):
-        store = next((one for one in of_node if one.name == spec.store), None)
+        store = next((candidate for candidate in of_node if candidate.name == spec.store), None)
         if problem := f"it has no store {spec.store}" if store is None else store.problem:
             yield f"node {node} can take no backups: {problem}"

@@ -1,4 +1,4 @@
-"""Calls that go on for long end when their caller's token does, or their VM is another tenant's."""
+"""Ends long-running calls when the token becomes invalid or the VM moves to another tenant."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from blixard.state.cluster import ClusterState
 
 
 class Session(NamedTuple):
-    """Whose call it is, and the VM that it is about, as it was at first; None where it is none."""
+    """The principal of a call, and its VM (if any) as it was when the call began."""
 
     principal: Principal
     vm: VmRecord | None = None
 
 
 class Sessions:
-    """What is under way by tokens.
+    """Tracks the running calls that were authenticated with a token.
 
     :param now_ms: Unix time in milliseconds.
     """
@@ -35,10 +35,10 @@ class Sessions:
 
     @asynccontextmanager
     async def limit(self, principal: Principal, vm: VmRecord | None = None) -> AsyncIterator[None]:
-        """Work for a caller inside this.
+        """Run the enclosed work for as long as the principal keeps its access.
 
-        :raises BlixardError: UNAUTHENTICATED once its token is revoked or has expired; NOT_FOUND
-            once the VM has moved to a tenant that the caller may not act for.
+        :raises BlixardError: UNAUTHENTICATED once the token is revoked or has expired; NOT_FOUND
+            once the VM has moved to a tenant outside the caller's scope.
         """
         if not principal.token:
             yield
@@ -46,7 +46,7 @@ class Sessions:
         session = Session(principal, vm)
         end = self._end(session)
         if end is not None and end <= asyncio.get_running_loop().time():
-            raise self._over(session)  # a timeout strikes those alone who wait
+            raise self._over(session)  # a timeout would interrupt only work that suspends
         limit = asyncio.timeout_at(end)
         try:
             async with limit:
@@ -60,7 +60,7 @@ class Sessions:
             self._limits.pop(limit, None)
 
     async def follow(self, watch: Watch) -> None:
-        """End what is under way by tokens that are revoked, on any node, or on VMs that move."""
+        """Watch the state, and end sessions whose token is revoked or whose VM changes tenant."""
         tokens = self._state().tokens
         async for _ in watch(self._minded):
             before, tokens = tokens, self._state().tokens
@@ -73,14 +73,14 @@ class Sessions:
         return (state.tokens, state.vms) if self._limits else (state.tokens,)
 
     def _lost(self, session: Session) -> bool:
-        """Whether its VM belongs to a tenant by now that the caller may not act for."""
+        """Return whether the session's VM now belongs to a tenant outside the caller's scope."""
         if session.vm is None or not session.principal.tenants:
             return False
         vm = self._state().vms.get(session.vm.uuid)
         return vm is not None and vm.owner not in session.principal.tenants
 
     def _end(self, session: Session) -> float | None:
-        """When a session ends, on the event loop's clock; None: never."""
+        """Return when a session ends, on the event loop's clock, or None if it never does."""
         now, record = asyncio.get_running_loop().time(), None
         if not self._lost(session):
             record = self._state().tokens.get(session.principal.token)

@@ -1,4 +1,4 @@
-"""Snapshots of VMs: the calls that order them, and the one that waits."""
+"""Implements the methods that create, delete, revert to, list and wait for VM snapshots."""
 
 from __future__ import annotations
 
@@ -19,16 +19,15 @@ from blixard.state.snapshots import find
 
 
 class SnapshotService:
-    """Each method takes the call's context and a validated request.
+    """The snapshot handlers. Each method takes the call's context and a validated request.
 
-    The calls that change something are acknowledged once committed; the VM's node then carries
-    them out.
+    A change is acknowledged once it is committed. The VM's node then carries it out.
     """
 
     async def create_vm_snapshot(
         self, ctx: Request, request: r.CreateVmSnapshotRequest
     ) -> r.VmSnapshotReply:
-        """A snapshot to take; ALREADY_EXISTS where the name is taken by one that did not fail."""
+        """Request a snapshot. Fails with ALREADY_EXISTS if a non-failed snapshot has the name."""
 
         def decide(state: ClusterState) -> c.Body | None:
             record = living(state, request.name)
@@ -44,7 +43,7 @@ class SnapshotService:
     async def delete_vm_snapshot(
         self, ctx: Request, request: r.DeleteVmSnapshotRequest
     ) -> r.VmSnapshotReply:
-        """A snapshot to remove; nothing to do for one that is being removed."""
+        """Request deletion of a snapshot. Does nothing if it is already being deleted."""
 
         def decide(state: ClusterState) -> c.Body | None:
             record = living(state, request.name)
@@ -59,7 +58,7 @@ class SnapshotService:
     async def revert_vm_snapshot(
         self, ctx: Request, request: r.RevertVmSnapshotRequest
     ) -> r.VmSnapshotReply:
-        """A VM to take back to a snapshot; nothing to do where just that is pending."""
+        """Request a revert to a snapshot. Does nothing if the same revert is pending."""
 
         def decide(state: ClusterState) -> c.Body | None:
             record = living(state, request.name)
@@ -81,20 +80,20 @@ class SnapshotService:
     async def list_vm_snapshots(
         self, ctx: Request, request: r.ListVmSnapshotsRequest
     ) -> r.ListVmSnapshotsReply:
-        """A VM's snapshots, oldest first."""
+        """List a VM's snapshots, oldest first."""
         record = ctx.core.vm(request.name)
         return r.ListVmSnapshotsReply(
-            snapshots=tuple(views.snapshot(one) for one in record.kept_snapshots),
+            snapshots=tuple(views.snapshot(snapshot) for snapshot in record.kept_snapshots),
             reverting_to=views.vm(record, ctx.core.state).reverting_to,
         )
 
     async def wait_vm_snapshot(
         self, ctx: Request, request: r.WaitVmSnapshotRequest
     ) -> r.VmSnapshotReply:
-        """Wait until nothing is under way with a snapshot.
+        """Wait until no operation on a snapshot is in progress.
 
-        :raises BlixardError: what went wrong with it; DEADLINE_EXCEEDED after the timeout;
-            NOT_FOUND where the VM is gone.
+        :raises BlixardError: the error of a failed snapshot operation; DEADLINE_EXCEEDED after the
+            timeout; NOT_FOUND if the VM was deleted.
         """
         waiting = _Waiting(ctx.core, request)
         if not waiting.over():
@@ -107,23 +106,23 @@ class SnapshotService:
 
 
 class _Waiting:
-    """One WaitVmSnapshot call: the VM it began with, and what was under way at the last look."""
+    """The state of one WaitVmSnapshot call: the VM, and the operation last seen in progress."""
 
     def __init__(self, core: Core, request: r.WaitVmSnapshotRequest) -> None:
         self._core = core
         self._request = request
         self._under_way = ""
-        self.uuid = core.vm(request.name).uuid  # a new VM of the same name is another one
+        self.uuid = core.vm(request.name).uuid  # a new VM with the same name is a different VM
 
     async def run(self) -> None:
-        """Look after each change of the state until nothing is under way."""
+        """Check after each state change until no operation is in progress."""
         async for _ in self._core.consensus.watch():
             if self.over():
                 return
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 
     def over(self) -> bool:
-        """Whether nothing is under way. :raises BlixardError: see WaitVmSnapshot."""
+        """Return whether the wait is over. :raises BlixardError: see `wait_vm_snapshot`."""
         record = self._core.state.vms.get(self.uuid)
         if record is None:
             message = f"VM {self._request.name} was deleted while it was waited for"
@@ -132,7 +131,7 @@ class _Waiting:
         return not self._under_way
 
     def too_late(self) -> BlixardError:
-        """What to say after the timeout."""
+        """Return the error for a timeout."""
         return BlixardError(
             Code.DEADLINE_EXCEEDED,
             f"snapshot {self._request.snapshot} of VM {self._request.name} was still "
@@ -141,7 +140,7 @@ class _Waiting:
 
 
 def living(state: ClusterState, name: str) -> VmRecord:
-    """The VM of that name. :raises BlixardError: where there is none, or not for long."""
+    """Return the named VM. :raises BlixardError: if it does not exist or is being deleted."""
     record = state.vm(name)
     if record is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {name}", field="name")
@@ -151,10 +150,10 @@ def living(state: ClusterState, name: str) -> VmRecord:
 
 
 def known(record: VmRecord, name: str) -> SnapshotRecord:
-    """A VM's snapshot of that name. :raises BlixardError: NOT_FOUND."""
+    """Return a VM's snapshot by name. :raises BlixardError: NOT_FOUND."""
     found = find(record, name)
     if found is None:
-        have = ", ".join(one.name for one in record.kept_snapshots) or "none"
+        have = ", ".join(snapshot.name for snapshot in record.kept_snapshots) or "none"
         raise BlixardError(
             Code.NOT_FOUND,
             f"VM {record.name} has no snapshot {name} (snapshots: {have})",
@@ -164,9 +163,9 @@ def known(record: VmRecord, name: str) -> SnapshotRecord:
 
 
 def under_way(record: VmRecord, name: str) -> str:
-    """What is being done with a snapshot; empty where that is nothing.
+    """Describe the operation in progress on a snapshot; return '' if there is none.
 
-    :raises BlixardError: where what was asked for last could not be done.
+    :raises BlixardError: if the most recent operation failed.
     """
     snapshot = find(record, name)
     if snapshot is None:
@@ -185,7 +184,7 @@ async def _carry_out(
     request: r.CreateVmSnapshotRequest | r.DeleteVmSnapshotRequest | r.RevertVmSnapshotRequest,
     decide: Callable[[ClusterState], c.Body | None],
 ) -> r.VmSnapshotReply:
-    """Commit what was decided; a dry run is refused as the call would be, and changes nothing."""
+    """Commit the decision. A dry run fails as the real call would, but changes nothing."""
     if request.dry_run:
         body = decide(ctx.core.state)
         ctx.rehearse(body)

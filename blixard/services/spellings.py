@@ -1,4 +1,4 @@
-"""Requests as people type them, brought into the one form that is checked and kept. Pure."""
+"""Normalizes requests to the canonical form that is validated and stored. Does no I/O."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from blixard.model.vm import VmSpec
 
 
 def respelled(request: Value) -> Value:
-    """The request with MAC addresses in one spelling, and its texts without byte order marks.
+    """Return the request with canonical MAC addresses and without byte order marks in its texts.
 
-    It is the same object where there is nothing to do.
+    Return the same object if nothing needs to change.
     """
     if isinstance(request, g.SetPolicyRequest | g.CheckPolicyRequest):
         marked = request.text.startswith(MARK)

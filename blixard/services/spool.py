@@ -1,4 +1,4 @@
-"""Temporary files for the parts of an upload that cannot be processed as a stream."""
+"""Provides temporary files for the parts of an upload that cannot be processed as a stream."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ _PIECE_BYTES = 1 << 20
 
 
 class Spool:
-    """A sparse file without a name. Its methods raise BlixardError for the file's errors."""
+    """An unnamed sparse file. Its methods raise BlixardError for I/O errors."""
 
     def __init__(self, fd: int, directory: Path) -> None:
         self.fd = fd
         self._directory = directory
 
     def errors(self) -> AbstractContextManager[None]:
-        """Translates the OSErrors of a block that uses `fd`."""
+        """Return a context manager that translates the OSErrors of code that uses `fd`."""
         return storage_errors(self._directory, "use a temporary file of an import")
 
     def size(self) -> int:
-        """The file's length."""
+        """Return the file's length."""
         return os.fstat(self.fd).st_size
 
     def read(self, offset: int, count: int) -> bytes:
-        """Bytes at an offset; fewer at the file's end. Blocking."""
+        """Return `count` bytes at an offset, or fewer at the end of the file. Blocking."""
         with self.errors():
             return os.pread(self.fd, count, offset)
 
@@ -52,12 +52,12 @@ class Spool:
         await in_thread(partial(self._write, bytes(pending), offset))
 
     async def pieces(self) -> AsyncIterator[bytes]:
-        """The file's content from its start."""
+        """Yield the file's content from the start."""
         for offset in range(0, self.size(), _PIECE_BYTES):
             yield await in_thread(partial(self.read, offset, _PIECE_BYTES))
 
     def check_free_space(self) -> None:
-        """Blocking. :raises BlixardError: RESOURCE_EXHAUSTED below `FREE_BYTES_MIN`."""
+        """Raise RESOURCE_EXHAUSTED if less than `FREE_BYTES_MIN` is free. Blocking."""
         with self.errors():
             status = os.fstatvfs(self.fd)
         if status.f_bavail * status.f_frsize < FREE_BYTES_MIN:
@@ -78,6 +78,6 @@ class Spool:
 
 @asynccontextmanager
 async def spool(core: Core) -> AsyncIterator[Spool]:
-    """An empty spool file, which is gone after the block."""
+    """Provide an empty spool file, which is removed when the block exits."""
     async with scratch(core) as file:
         yield Spool(file.fileno(), core.files.vms)

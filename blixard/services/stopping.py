@@ -1,4 +1,4 @@
-"""The end of calls that would go on for as long as their callers like, once the node stops."""
+"""Ends open-ended calls when the node shuts down."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Stopping:
-    """Ends what waits inside `limit` when `stop` is called; other calls get their time."""
+    """Interrupts the work inside `limit` when `stop` is called. Other calls may finish."""
 
     def __init__(self) -> None:
         self._limits: set[asyncio.Timeout] = set()
         self._stopped = False
 
     def stop(self) -> None:
-        """End every wait under way, and each that begins later, with UNAVAILABLE."""
+        """End all current and future waits with UNAVAILABLE."""
         self._stopped = True
         now = asyncio.get_running_loop().time()
         for limit in self._limits:
@@ -26,7 +26,7 @@ class Stopping:
 
     @asynccontextmanager
     async def limit(self) -> AsyncIterator[None]:
-        """Wait inside this. :raises BlixardError: UNAVAILABLE once the node stops."""
+        """Enclose an open-ended wait. :raises BlixardError: UNAVAILABLE once the node stops."""
         now = asyncio.get_running_loop().time()
         limit = asyncio.timeout_at(now if self._stopped else None)
         try:

@@ -1,4 +1,4 @@
-"""TokenService: API tokens. Secrets are drawn by the caller and never come here."""
+"""Implements TokenService. Clients generate the secrets of API tokens and send only a hash."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from blixard.state.tokens import check_name
 
 
 class TokenService:
-    """Who acts for some tenants alone has a hand in their tokens, by `delegation`."""
+    """The token handlers. `blixard.services.delegation` restricts tenant-scoped callers."""
 
     async def create_token(self, ctx: Request, request: r.CreateTokenRequest) -> r.TokenReply:
-        """Admit a token, and certify its key where it has one."""
+        """Create a token, and issue a client certificate if the request includes a CSR."""
         now_ms = ctx.core.now_ms()
         requested = None
         if request.certificate_request:
@@ -54,7 +54,7 @@ class TokenService:
 
         def decide(state: ClusterState) -> Decision:
             new = delegation.made(state, ctx.call.principal, record, now_ms)
-            try:  # in a cluster, too, whose commands are of an older level
+            try:  # checked here too, because `apply` does not check at older feature levels
                 check_name(state.tokens.values(), new.name, now_ms)
             except Refused as refused:
                 accepted(delegation.told(state, ctx.call.principal, new, refused.outcome))
@@ -75,16 +75,16 @@ class TokenService:
         return replace(reply, certificate=(await in_thread(issue)).decode())
 
     async def list_tokens(self, ctx: Request, request: r.ListTokensRequest) -> r.ListTokensReply:
-        """All tokens that the caller may know of, oldest first."""
+        """List the tokens that the caller may see, oldest first."""
         tenants = ctx.call.principal.tenants
         records = sorted(
-            (one for one in ctx.core.state.tokens.values() if delegation.known(one, tenants)),
+            (token for token in ctx.core.state.tokens.values() if delegation.known(token, tenants)),
             key=lambda t: (t.created_at_ms, t.id),
         )
         return r.ListTokensReply(tokens=tuple(views.token(record) for record in records))
 
     async def revoke_token(self, ctx: Request, request: r.RevokeTokenRequest) -> r.TokenReply:
-        """Refuse a token from now on."""
+        """Revoke a token."""
 
         def decide(state: ClusterState) -> Decision:
             record = state.tokens.get(request.id)

@@ -1,4 +1,4 @@
-"""How this node calls the other members."""
+"""Implements GetTransportStatus, which reports how this node calls the other nodes."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from blixard.services.members import check_here
 async def get_transport_status(
     ctx: Request, request: r.GetTransportStatusRequest
 ) -> r.TransportStatusReply:
-    """Settings, circuits and figures of each transport."""
+    """Return the settings, circuit breaker states and statistics of each transport."""
     check_here(ctx.core, request.name)
     return ctx.core.transports()

@@ -1,4 +1,4 @@
-"""One caller's flood is its own queue: nobody else waits behind it."""
+"""Queues calls per caller, so that a flood of calls from one caller does not delay others."""
 
 from __future__ import annotations
 
@@ -10,27 +10,30 @@ from blixard.schema.methods import Effect, Kind
 from blixard.services.call import Call
 
 AT_ONCE = {Effect.READ: 8, Effect.REPLICATED: 32}
-"""So many calls of a caller are carried out at a time. Changes share the log's writes, and are the
-faster for being many; reads are not, and stand in others' way."""
+"""Maximum number of concurrent calls per caller.
+
+Concurrent changes share log writes, so they gain throughput. Concurrent reads gain nothing and
+delay other callers.
+"""
 
 _COUNTED = frozenset({"token", "certificate"})
 
 
 class Turns:
-    """Counts calls by kind and name of their callers; reads and changes apart."""
+    """Keeps a queue for each principal, with separate queues for reads and changes."""
 
     def __init__(self) -> None:
         self._queues: dict[tuple[str, str, Effect], _Queue] = {}
 
     def turn(self, call: Call) -> AbstractAsyncContextManager[None]:
-        """Carry a call out inside this, wherever that is done; a caller's calls come in order."""
+        """Return a context that holds a slot while the call runs on any node. Slots are FIFO."""
         return self._turn(call) if self._counts(call) else nullcontext()
 
     def _counts(self, call: Call) -> bool:
-        """Whether a call waits for its turn.
+        """Return whether a call is subject to the limit.
 
-        Those do not that may take as long as they like. Nor do calls that another node has sent
-        on: two nodes that are full could wait for each other.
+        Calls of unbounded duration are exempt. So are forwarded calls, because two nodes with full
+        queues could otherwise deadlock.
         """
         method, principal = call.method, call.principal
         return (
@@ -59,7 +62,7 @@ class Turns:
 
 
 class _Queue:
-    """`calls`: those that are carried out, and those that wait."""
+    """The queue of one caller. `calls` counts both running and waiting calls."""
 
     def __init__(self, at_once: int) -> None:
         self.places = asyncio.Semaphore(at_once)

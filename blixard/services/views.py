@@ -1,4 +1,4 @@
-"""Records as callers see them, and the YAML texts that diffs are made of."""
+"""Converts state records to API objects, and to the YAML texts used for diffs."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _DECLARED = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "
 
 
 def status(record: VmRecord, state: ClusterState) -> VmStatus:
-    """What is known of a VM. It may be off by now where its node does not answer."""
+    """Return a VM's status. The state is UNKNOWN while the VM's node is unreachable."""
     report = record.report
     split_brain = split_brains.describe(state, record.uuid)
     known = _moving(record, state), why_off(state, record), report.message, split_brain
@@ -67,21 +67,25 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
 
 
 def _moving(record: VmRecord, state: ClusterState) -> str:
-    """That an operation has the VM, in words, or ''."""
-    one = None if record.moving is msgspec.UNSET else state.operations.get(record.moving)
-    return "" if one is None else f"moves from {one.source} to {one.target} (operation {one.id})"
+    """Describe the migration in progress for a VM; return '' if there is none."""
+    operation = None if record.moving is msgspec.UNSET else state.operations.get(record.moving)
+    return (
+        ""
+        if operation is None
+        else f"moves from {operation.source} to {operation.target} (operation {operation.id})"
+    )
 
 
 def gone_vm(uuid: str, name: str) -> Vm:
-    """What is left to say of a VM that was deleted between a change and the reply to it."""
-    said = "it has been deleted since: only its name and UUID are known"
+    """Return a placeholder for a VM that was deleted between a change and its reply."""
+    message = "it has been deleted since: only its name and UUID are known"
     return Vm(
-        uuid=uuid, spec=VmSpec(name=name), status=VmStatus(state=VmState.DELETING, message=said)
+        uuid=uuid, spec=VmSpec(name=name), status=VmStatus(state=VmState.DELETING, message=message)
     )
 
 
 def vm(record: VmRecord, state: ClusterState) -> Vm:
-    """A VM with its secrets taken out."""
+    """Return the API view of a VM, without its secrets."""
     return Vm(
         uuid=record.uuid,
         spec=replace(record.spec, user_data=""),
@@ -93,7 +97,7 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
         user_data_sha256=record.user_data_fingerprint,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
-        snapshots=tuple(snapshot(one) for one in record.kept_snapshots),
+        snapshots=tuple(snapshot(kept) for kept in record.kept_snapshots),
         reverting_to="" if record.reverting_to is None else record.reverting_to.snapshot,
         tenant=record.owner,
         platform=record.platform or 0,
@@ -102,7 +106,7 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
 
 
 def snapshot(record: SnapshotRecord) -> VmSnapshot:
-    """A VM's snapshot; the size of a disk that ends in mid-MiB is rounded up, as in the spec."""
+    """Return the API view of a snapshot. The disk size is rounded up to MiB, as in the spec."""
     return VmSnapshot(
         name=record.name,
         description=record.description,
@@ -117,7 +121,7 @@ def snapshot(record: SnapshotRecord) -> VmSnapshot:
 
 
 def vm_text(declared: Declared | None) -> str:
-    """The declared part of a VM as YAML, in the field table's order; empty where there is none."""
+    """Return a VM's declared state as YAML, in field table order; '' if there is no VM."""
     if declared is None:
         return ""
     spec, power, fingerprint, tenant, home = declared
@@ -135,12 +139,12 @@ def vm_text(declared: Declared | None) -> str:
 
 @cache
 def _empty_entries() -> dict[str, str]:
-    """By field, of a spec that says nothing: most fields of most VMs are so."""
+    """Return the entries of an empty spec, cached because most fields have their default."""
     return {name: _spec_entry(name, getattr(_EMPTY, name)) for name in BY_NAME}
 
 
 def _spec_entry(name: str, value: Any) -> str:
-    """The entry of a field; '' for one that is left out. User-data is never shown."""
+    """Return a field's YAML entry, or '' if the field is omitted. User-data is never shown."""
     if name == "user_data":
         value = ""
     elif name == "labels":
@@ -155,7 +159,7 @@ def _spec_entry(name: str, value: Any) -> str:
 
 
 def _said(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ...]], ...]:
-    """The rules and wishes that are there."""
+    """Return the non-empty placement rules as hashable pairs."""
     labels = tuple(sorted(placement.node_labels.items()))
     fields = (*((name, getattr(placement, name)) for name in GROUPS), ("node_labels", labels))
     return tuple((name, value) for name, value in fields if value)
@@ -163,7 +167,7 @@ def _said(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ...]], ...]:
 
 @lru_cache(maxsize=4096)  # these texts are made for every ApplyVm, and most entries are alike
 def _entry(name: str, value: Any) -> str:
-    """One entry of a VM's text. Mappings come as pairs: a dict cannot be looked up."""
+    """Return one YAML entry. Mappings are passed as pairs, because the cache needs hashables."""
     match value:
         case Enum():
             value = value.value
@@ -180,7 +184,8 @@ def _entry(name: str, value: Any) -> str:
             value = [msgspec.structs.asdict(disk) for disk in value]
         case tuple() if name == "placement":
             value = {
-                rule: dict(said) if rule == "node_labels" else list(said) for rule, said in value
+                rule: dict(values) if rule == "node_labels" else list(values)
+                for rule, values in value
             }
         case tuple():
             value = dict(value)
@@ -188,7 +193,7 @@ def _entry(name: str, value: Any) -> str:
 
 
 def _image_users(record: ImageRecord, state: ClusterState) -> int:
-    """The VMs that prevent the image's deletion. Other names for its content have their own."""
+    """Count the VMs that block deleting an image, excluding users of other names for its data."""
     users = state.users_of(record.sha256)
     if users and sum(other.sha256 == record.sha256 for other in state.images.values()) > 1:
         named = (f"{record.name}:{record.version}", record.sha256)
@@ -197,7 +202,7 @@ def _image_users(record: ImageRecord, state: ClusterState) -> int:
 
 
 def image(record: ImageRecord, state: ClusterState) -> Image:
-    """An image with the number of VMs built on it."""
+    """Return the API view of an image, with the number of VMs that use it."""
     holders = holders_of(state, record.sha256)
     damaged_on = holders - sources_of(state, record.sha256)
     return Image(
@@ -219,7 +224,7 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
 
 
 def image_text(record: ImageRecord) -> str:
-    """The declared part of an image as YAML: what nobody asked for is left out."""
+    """Return an image's declared state as YAML, omitting a default tenant and placement."""
     tenant = {} if record.owner == DEFAULT else {"tenant": record.owner}
     placed = msgspec.structs.asdict(record.placed)
     return dump(
@@ -236,7 +241,7 @@ def image_text(record: ImageRecord) -> str:
 
 
 def volume(record: VolumeRecord, holder: VmRecord | None) -> Volume:
-    """A volume as callers see it; `holder` is the VM that has it."""
+    """Return the API view of a volume. `holder` is the VM to which it is attached."""
     damage = "" if holder is None else disk_damage.of_volume(holder, record.name)
     return Volume(
         name=record.name,
@@ -254,12 +259,12 @@ def volume(record: VolumeRecord, holder: VmRecord | None) -> Volume:
 
 
 def volume_text(record: VolumeRecord | None) -> str:
-    """The declared part of a volume as YAML; empty where there is none."""
+    """Return a volume's declared state as YAML; '' if there is no volume."""
     return "" if record is None else dump({"name": record.name, "size_mib": record.size_mib})
 
 
 def node(record: NodeRecord, state: ClusterState) -> Node:
-    """A node with the number of its VMs, and whether it takes more."""
+    """Return the API view of a node, with its VM count and cordon state."""
     cordon = state.cordons.get(record.name)
     return Node(
         name=record.name,
@@ -280,7 +285,7 @@ def node(record: NodeRecord, state: ClusterState) -> Node:
 
 
 def token(record: TokenRecord) -> Token:
-    """A token without the hash of its secret."""
+    """Return the API view of a token, without the hash of its secret."""
     return Token(
         id=record.id,
         name=record.name,

@@ -1,4 +1,4 @@
-"""VmService."""
+"""Implements the VmService methods that create, change, power, delete and list VMs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from blixard.state.silence import why_unknown
 
 
 class _ApplyMemo(Value, frozen=True):
-    """What ApplyVm keeps with its result, to answer a repeated request alike."""
+    """The data that ApplyVm stores with its result, so that a retry gets the same reply."""
 
     before: str
     after: str
@@ -40,7 +40,7 @@ class _ApplyMemo(Value, frozen=True):
 
 
 class VmService:
-    """The life of VMs: each method takes the call's context and a validated request."""
+    """The VM lifecycle handlers. Each method takes the call's context and a validated request."""
 
     def __init__(self, arrivals: Arrivals) -> None:
         self._consoles = Consoles()
@@ -48,9 +48,9 @@ class VmService:
         self.adopt_vm = adopt_vm(arrivals)
 
     async def create_vm(self, ctx: Request, request: r.CreateVmRequest) -> r.VmReply:
-        """A new VM; ALREADY_EXISTS where the name is taken."""
+        """Create a VM. Fails with ALREADY_EXISTS if the name is taken."""
         started = request.power is Power.RUNNING
-        wish = Wish(
+        desired = Wish(
             spec=request.spec,
             given=given_fields(request.spec, ()) | {"image", *request.given},
             state=DesiredState.STARTED if started else DesiredState.STOPPED,
@@ -65,14 +65,14 @@ class VmService:
         def decide(state: ClusterState) -> Decision:
             if (old := state.vm(request.spec.name)) is not None:
                 raise taken(old, "spec.name")
-            return Decision(body=plan(state, wish).body)
+            return Decision(body=plan(state, desired).body)
 
         return _reply(ctx.core, await ctx.commit(decide), request.spec.name)
 
     async def clone_vm(self, ctx: Request, request: r.CloneVmRequest) -> r.VmReply:
-        """A new VM whose disk is a copy of another's."""
+        """Create a VM whose disk is a copy of another VM's disk."""
         started = request.power is Power.RUNNING
-        wish = Wish(
+        desired = Wish(
             spec=request.spec,
             given=given_fields(request.spec, request.update_mask),
             state=DesiredState.STARTED if started else DesiredState.STOPPED,
@@ -88,7 +88,7 @@ class VmService:
             if (old := state.vm(request.spec.name)) is not None:
                 raise taken(old, "spec.name")
             try:
-                planned = plan(state, wish)
+                planned = plan(state, desired)
             except BlixardError as error:
                 error.field = "name" if error.field == "clone_of" else error.field
                 raise
@@ -99,8 +99,8 @@ class VmService:
         return replace(reply, warnings=warnings)
 
     async def rename_vm(self, ctx: Request, request: r.RenameVmRequest) -> r.VmReply:
-        """Another name at once; the domain's follows when it is off."""
-        wish = Wish(
+        """Rename a VM immediately. The libvirt domain is renamed once the guest is off."""
+        desired = Wish(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.PRESENT,
@@ -109,13 +109,13 @@ class VmService:
 
         def decide(state: ClusterState) -> Decision:
             _existing(state, request.name, "name")
-            return Decision(body=plan(state, wish).body)
+            return Decision(body=plan(state, desired).body)
 
         return _reply(ctx.core, await ctx.commit(decide), request.new_name)
 
     async def update_vm(self, ctx: Request, request: r.UpdateVmRequest) -> r.VmReply:
-        """Changed fields of an existing VM."""
-        wish = Wish(
+        """Change fields of an existing VM."""
+        desired = Wish(
             spec=request.spec,
             given=given_fields(request.spec, request.update_mask),
             state=DesiredState.PRESENT,
@@ -129,7 +129,7 @@ class VmService:
         def decide(state: ClusterState) -> Decision:
             nonlocal warnings
             _existing(state, request.spec.name, "spec.name")
-            planned = plan(state, wish)
+            planned = plan(state, desired)
             warnings = planned.warnings
             return Decision(body=planned.body)
 
@@ -137,8 +137,8 @@ class VmService:
         return replace(reply, warnings=warnings)
 
     async def apply_vm(self, ctx: Request, request: r.ApplyVmRequest) -> r.ApplyVmReply:
-        """A VM as declared; a dry run decides and proposes nothing."""
-        wish = Wish(
+        """Bring a VM to the declared state. A dry run plans the change but proposes nothing."""
+        desired = Wish(
             spec=request.spec,
             given=given_fields(request.spec, request.update_mask),
             state=request.state or DesiredState.PRESENT,
@@ -158,9 +158,9 @@ class VmService:
         )
         core = ctx.core
         if request.dry_run:
-            planned = plan(core.state, wish)
+            planned = plan(core.state, desired)
             after = ctx.rehearse(planned.body)
-            record = core.state.vm(name_now(core.state, wish))
+            record = core.state.vm(name_now(core.state, desired))
             reply = _apply_reply(core, record, _memo(planned), changed=planned.body is not None)
             if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
                 reply = replace(reply, planned=replace(views.vm(new, core.state), uuid=""))
@@ -169,58 +169,58 @@ class VmService:
 
         def decide(state: ClusterState) -> Decision:
             nonlocal last
-            last = plan(state, wish)
+            last = plan(state, desired)
             if last.body is None:
                 return Decision(body=None)
             return Decision(body=last.body, memo=msgspec.msgpack.encode(_memo(last)))
 
         outcome = await ctx.commit(decide)
         if outcome is None:
-            record = core.state.vm(name_now(core.state, wish))
+            record = core.state.vm(name_now(core.state, desired))
             return _apply_reply(core, record, _memo(last), changed=False)
         memo = msgspec.msgpack.decode(outcome.memo, type=_ApplyMemo)
         reply = _apply_reply(core, core.state.vms.get(outcome.key), memo, changed=True)
         return replace(reply, warnings=last.warnings)
 
     async def start_vm(self, ctx: Request, request: r.StartVmRequest) -> r.VmReply:
-        """Order a start; nothing to do for a VM that runs."""
+        """Request a start. Does nothing if the VM is running."""
         return await self._power(ctx, _power_wish(request.name, DesiredState.STARTED))
 
     async def pause_vm(self, ctx: Request, request: r.PauseVmRequest) -> r.VmReply:
-        """Order a pause; nothing to do for a VM that is paused, for whatever reason."""
+        """Request a pause. Does nothing if the VM is already paused, for any reason."""
         return await self._power(ctx, _power_wish(request.name, DesiredState.PAUSED))
 
     async def resume_vm(self, ctx: Request, request: r.ResumeVmRequest) -> r.VmReply:
-        """Order a paused guest to go on; nothing to do for one that runs."""
-        wish = _power_wish(request.name, DesiredState.STARTED, PowerAction.RESUME)
-        return await self._power(ctx, wish)
+        """Request that a paused guest resume. Does nothing if the VM is running."""
+        desired = _power_wish(request.name, DesiredState.STARTED, PowerAction.RESUME)
+        return await self._power(ctx, desired)
 
     async def reset_vm(self, ctx: Request, request: r.ResetVmRequest) -> r.VmReply:
-        """Order the reset button to be pressed."""
-        wish = _power_wish(request.name, DesiredState.STARTED, PowerAction.RESET)
-        return await self._power(ctx, wish)
+        """Request a hard reset."""
+        desired = _power_wish(request.name, DesiredState.STARTED, PowerAction.RESET)
+        return await self._power(ctx, desired)
 
     async def restart_vm(self, ctx: Request, request: r.RestartVmRequest) -> r.VmReply:
-        """Order a stop and then a start; a VM that is off is started."""
-        wish = Wish(
+        """Request a stop followed by a start. A stopped VM is started."""
+        desired = Wish(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.RESTARTED,
             force=request.force,
             stop_timeout_seconds=request.timeout_seconds or ctx.core.stop_timeout_seconds,
         )
-        return await self._power(ctx, wish)
+        return await self._power(ctx, desired)
 
     async def stop_vm(self, ctx: Request, request: r.StopVmRequest) -> r.VmReply:
-        """Order a stop: graceful first, forced after the timeout or at once."""
-        wish = Wish(
+        """Request a graceful stop, forced after the timeout, or immediately with `force`."""
+        desired = Wish(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.STOPPED,
             force=request.force,
             stop_timeout_seconds=request.timeout_seconds or ctx.core.stop_timeout_seconds,
         )
-        return await self._power(ctx, wish)
+        return await self._power(ctx, desired)
 
     async def _power(self, ctx: Request, wish: Wish) -> r.VmReply:
         def decide(state: ClusterState) -> Decision:
@@ -230,8 +230,8 @@ class VmService:
         return _reply(ctx.core, await ctx.commit(decide), wish.spec.name)
 
     async def delete_vm(self, ctx: Request, request: r.DeleteVmRequest) -> r.VmReply:
-        """Order removal with its disk; a VM that is on is refused unless forced."""
-        wish = Wish(
+        """Request deletion of a VM and its disk. A VM that is powered on requires `force`."""
+        desired = Wish(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.ABSENT,
@@ -254,17 +254,17 @@ class VmService:
                     _why_not_deleted(record, state),
                     field="force",
                 )
-            return Decision(body=plan(state, wish).body, memo=last)
+            return Decision(body=plan(state, desired).body, memo=last)
 
         outcome = await ctx.commit(decide)
         memo = last if outcome is None else outcome.memo
-        # It may be gone already; 0.3.0 kept no memo.
+        # The record may already be gone. Results stored by version 0.3.0 have no memo.
         if memo and _record(ctx.core, outcome, request.name) is None:
             return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm))
         return _reply(ctx.core, outcome, request.name)
 
     async def list_vms(self, ctx: Request, request: r.ListVmsRequest) -> r.ListVmsReply:
-        """The VMs that match every filter, by name."""
+        """List the VMs that match every filter, sorted by name."""
         wanted, state = request.labels.items(), ctx.core.state
         found = (
             record
@@ -278,7 +278,7 @@ class VmService:
         return r.ListVmsReply(vms=vms, next_page_token=token)
 
     async def get_vm_status(self, ctx: Request, request: r.GetVmStatusRequest) -> r.VmReply:
-        """One VM."""
+        """Return a VM with its status."""
         return r.VmReply(vm=views.vm(ctx.core.vm(request.name), ctx.core.state))
 
     async def wait_vm(self, ctx: Request, request: r.WaitVmRequest) -> r.WaitVmReply:
@@ -288,20 +288,20 @@ class VmService:
     def read_vm_console(
         self, ctx: Request, request: r.ReadVmConsoleRequest
     ) -> AsyncIterator[r.ConsoleChunk]:
-        """The serial log, from its tail on."""
+        """Stream the serial console log."""
         record = ctx.core.vm(request.name)
         return read_console(ctx.core, record.uuid, request)
 
     def open_vm_console(
         self, ctx: Request, request: r.ConsoleInput
     ) -> AsyncIterator[r.ConsoleChunk]:
-        """The serial console, to read and to type on."""
+        """Open an interactive session on the serial console."""
         return self._consoles.converse(ctx, request)
 
     def open_vm_display(
         self, ctx: Request, request: r.DisplayInput
     ) -> AsyncIterator[r.DisplayChunk]:
-        """The screen, to look at and to use."""
+        """Open an interactive session on the graphical display."""
         return display_session.converse(ctx, request)
 
 

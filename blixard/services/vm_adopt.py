@@ -1,6 +1,6 @@
-"""VmService/ListForeignDomains and AdoptVm: a VM made from a domain that somebody else defined.
+"""Lists, adopts and discards libvirt domains that Blixard does not manage.
 
-The domain and its disks are read and stay as they are: whatever becomes of the VM, they are there.
+Adoption copies a domain into a new VM. The original domain and its disks are never modified.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _log = structlog.get_logger(__name__)
 async def list_foreign_domains(
     ctx: Request, request: r.ListForeignDomainsRequest
 ) -> r.ListForeignDomainsReply:
-    """The domains of this node that are not ours, and why each cannot be adopted."""
+    """List this node's unmanaged domains, each with the reason if it cannot be adopted."""
     domains = await ctx.core.adopting().foreign(leftovers.left(ctx.core))
     volumes = await in_thread(partial(leftovers.volumes, ctx.core))
     return r.ListForeignDomainsReply(domains=(*domains, *volumes))
@@ -52,7 +52,7 @@ async def list_foreign_domains(
 async def discard_foreign_domain(
     ctx: Request, request: r.DiscardForeignDomainRequest
 ) -> r.DiscardForeignDomainReply:
-    """Remove what is left of a VM that the cluster no longer has."""
+    """Remove an orphaned domain or volume, which the cluster no longer has a record of."""
     if request.domain.startswith(leftovers.VOLUME):
         volume = discardable(await in_thread(partial(leftovers.volumes, ctx.core)), request.domain)
         await in_thread(partial(remove_volume, Path(volume.disk_path)))
@@ -65,7 +65,7 @@ async def discard_foreign_domain(
 def adopt_vm(
     arrivals: Arrivals,
 ) -> Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]]:
-    """The handler of AdoptVm. The warnings of its last item say what differs from the domain."""
+    """Return the AdoptVm handler. Its last item warns about differences from the domain."""
 
     async def handle(ctx: Request, request: r.AdoptVmRequest) -> AsyncIterator[r.AdoptProgress]:
         core = ctx.core
@@ -100,7 +100,7 @@ def adopt_vm(
 
 
 def _wished(machine: Machine, own: VmSpec, request: r.AdoptVmRequest) -> VmSpec:
-    """The domain's own values, but for what the caller gives; volumes come after its own."""
+    """Return the domain's spec with the caller's overrides. The caller's volumes are appended."""
     given = given_fields(request.spec, request.update_mask)
     spec = fitting.overridden(own, {name: getattr(request.spec, name) for name in given})
     disks = own.disks + (request.spec.disks if "disks" in given else ())
@@ -114,7 +114,7 @@ async def _boot_state(
     core: Core, domain: ForeignDomain, machine: Machine, spec: VmSpec
 ) -> BootState:
     variables = tpm = b""
-    # Those from without secure boot have no keys, and would let any loader boot.
+    # UEFI variables from a domain without Secure Boot have no keys, and would allow any loader.
     if machine.variables is not None and machine.secure_boot >= spec.secure_boot:
         variables = await in_thread(partial(boot_state.read, Path(machine.variables.file)))
     if machine.tpm_state is not None:
@@ -125,7 +125,7 @@ async def _boot_state(
 async def _copied(
     core: Core, domain: str, volumes: Sequence[str], cargo: Cargo, progress: Progress
 ) -> StoredImage:
-    """The first disk in the store, and the others in the cargo."""
+    """Copy the first disk to the image store and the others to `cargo`. Return the image."""
     task = asyncio.current_task()
     assert task is not None
 
@@ -143,7 +143,7 @@ async def _copied(
     async with scratch(core) as file:
         root = file.fileno()
         declared = (await copy(0, root)).value
-        # One right after the other: each copy sees to it that the domain stays off meanwhile.
+        # Copy without gaps: the domain is guaranteed to stay off only while a copy is running.
         for place, name in enumerate(volumes, 1):
             async with cargo.volume(name) as fd:
                 await copy(place, fd)

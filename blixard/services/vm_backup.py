@@ -1,4 +1,4 @@
-"""VmService's calls about backups of VMs; RestoreVm is in blixard.services.vm_restore."""
+"""Implements the backup methods of VmService. RestoreVm is in `blixard.services.vm_restore`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ from blixard.state.cluster import ClusterState
 
 
 async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r.BackupVmProgress]:
-    """How far it is, then the backup. Its id follows from the call's, so a repeat finds it."""
+    """Back up a VM, and stream the progress followed by the backup.
+
+    The backup ID is derived from the request ID, so that a retry finds the same backup.
+    """
     core, call_id = ctx.core, ctx.call.request_id
     ctx.check_level(BACKUPS_LEVEL)
     id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest()}")
@@ -75,7 +78,7 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
 
 
 async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.ListVmBackupsReply:
-    """The backups that the caller may see. A warning counts those that a policy hides."""
+    """List the backups that the caller may see. A warning counts the backups that policies hide."""
     found, state = await resolve(ctx, request.store, request.name), ctx.core.state
     matching = [backup for backup in found.backups if request.tenant in {"", backup.tenant}]
     denied = denials(ctx, matching)
@@ -94,7 +97,7 @@ async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.Li
     default = None
     if request.name:
         default = for_replacement(allowed, state.cluster_id, state.vm(request.name), None)
-    backups, token = page(allowed, request, lambda one: ("", one.created_at_ms, one.id))
+    backups, token = page(allowed, request, lambda backup: ("", backup.created_at_ms, backup.id))
     backups = await with_damage(ctx.core, backups, store=request.store)
     return r.ListVmBackupsReply(
         backups=backups,
@@ -108,18 +111,18 @@ async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.Li
 async def verify_vm_backups(
     ctx: Request, request: r.VerifyVmBackupsRequest
 ) -> AsyncIterator[r.VerifyVmBackupsProgress]:
-    """Read every piece of each backup, and say of each whether it is whole."""
+    """Read every chunk of each backup, and report whether the backup is intact."""
     found = await resolve(ctx, request.store, request.name, request.backups)
-    everyone = with_unreadable(found, ctx.core.backups.named(request.store))
+    selected = with_unreadable(found, ctx.core.backups.named(request.store))
     if not request.backups and (vm := ctx.core.state.vm(request.name)) is not None:
         # The backups of an earlier VM with this name must not pass for those of this VM.
-        everyone = [backup for backup in everyone if backup.uuid == vm.uuid]
-        if found.backups and not everyone:
+        selected = [backup for backup in selected if backup.uuid == vm.uuid]
+        if found.backups and not selected:
             raise needs_id(ctx, request.name, vm, found.backups, field="name")
-    authorized(ctx, everyone)
-    if missing := sorted(set(request.backups) - {one.id for one in everyone}):
+    authorized(ctx, selected)
+    if missing := sorted(set(request.backups) - {backup.id for backup in selected}):
         raise no_backup(ctx, request.store, request.name, missing[0], field="backups")
-    if request.name and not everyone:
+    if request.name and not selected:
         raise no_backup(ctx, request.store, request.name, "", field="name")
     done = 0
     async with ctx.core.backups.visit(request.store, indexed=False) as visit:
@@ -133,7 +136,7 @@ async def verify_vm_backups(
         async def verify(backup: VmBackup, _progress: object) -> str | None:
             return await visit.run(lambda store: verifier.check(label_of(backup)))
 
-        for backup in everyone:
+        for backup in selected:
             items = watched(partial(verify, backup), name="verify", total_bytes=0)
             async with aclosing(items):
                 async for item in items:
@@ -147,32 +150,32 @@ async def verify_vm_backups(
 async def delete_vm_backups(
     ctx: Request, request: r.DeleteVmBackupsRequest
 ) -> r.DeleteVmBackupsReply:
-    """The audit log has it before it is done; a repeat does what is left to do."""
+    """Record the deletion in the audit log, then delete. A retry finishes any remaining work."""
     ctx.check_level(BACKUPS_LEVEL)
     store, backups = ctx.core.backups.named(request.store), []
     if request.backups:
         backups = with_unreadable(await resolve(ctx, store, request.name, request.backups), store)
-    # A repeated call finds no backups. The commit recognizes it, and authorizes any other call.
+    # A retry finds no backups. `commit` recognizes a retry, and authorizes any other call.
     ctx = authorized(ctx, backups) if backups else about(ctx, ())
-    memo = " ".join(one.id for one in backups).encode()
+    memo = " ".join(backup.id for backup in backups).encode()
     note = Decision(body=_note("deleted", store, backups) if backups else None, memo=memo)
     outcome = await ctx.commit(lambda state: note)
     deleted = () if outcome is None else tuple(outcome.memo.decode().split())
     freed = await delete_backups(ctx.core, [b for b in backups if b.id in deleted], store=store)
-    # It may name the backup of another tenant.
-    told = freed.hindrance if not ctx.call.principal.tenants else "not all room could be freed"
+    # Hide the reason from scoped callers, because it may name another tenant's backup.
+    reason = freed.hindrance if not ctx.call.principal.tenants else "not all room could be freed"
     return r.DeleteVmBackupsReply(
         deleted=deleted,
         freed_bytes=freed.freed_bytes,
         waiting_bytes=freed.waiting_bytes,
-        warnings=(told,) if freed.hindrance else (),
+        warnings=(reason,) if freed.hindrance else (),
     )
 
 
 async def list_vm_backup_stores(
     ctx: Request, request: r.ListVmBackupStoresRequest
 ) -> r.ListVmBackupStoresReply:
-    """Those of this node's settings, and how each is."""
+    """List the stores in this node's settings, with their status."""
     check_here(ctx)
     stores = ctx.core.backups
     found = await asyncio.gather(*map(stores.describe, sorted(stores.paths)))
@@ -182,7 +185,7 @@ async def list_vm_backup_stores(
 async def init_vm_backup_store(
     ctx: Request, request: r.InitVmBackupStoreRequest
 ) -> r.InitVmBackupStoreReply:
-    """Make a directory of the settings a store."""
+    """Initialize a configured directory as a backup store."""
     check_here(ctx)
     ctx.check_level(BACKUPS_LEVEL)
     stores = ctx.core.backups
@@ -203,7 +206,7 @@ def _note(action: str, store: str, backups: Collection[VmBackup]) -> NoteVmBacku
     return NoteVmBackups(
         action=action,
         store=store,
-        name=common({one.name for one in backups}),
-        tenant=common({one.tenant for one in backups}),
-        backups=tuple(one.id for one in backups),
+        name=common({backup.name for backup in backups}),
+        tenant=common({backup.tenant for backup in backups}),
+        backups=tuple(backup.id for backup in backups),
     )

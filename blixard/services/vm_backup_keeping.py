@@ -1,4 +1,4 @@
-"""Finding and deleting backups of VMs, whoever asks."""
+"""Finds and deletes VM backups in a store. Callers are responsible for authorization."""
 
 from __future__ import annotations
 
@@ -20,47 +20,53 @@ from blixard.services.core import Core
 
 
 class Found(NamedTuple):
-    """Backups, oldest first; and those of which only the name can be read, with the reason."""
+    """The readable backups, oldest first, and the labels of unreadable backups with the reason."""
 
     backups: tuple[VmBackup, ...]
     unreadable: dict[Label, str]
 
 
 async def find(core: Core, store: str, wanted: Callable[[Label], bool]) -> Found:
-    """:param wanted: is asked in another thread. :raises BlixardError:"""
+    """Return the backups whose label matches.
+
+    :param wanted: the filter, which runs in another thread.
+    :raises BlixardError: if the store cannot be read.
+    """
     async with core.backups.visit(store) as visit:
         return await visit.run(partial(_found, wanted=wanted))
 
 
 async def backups_of(core: Core, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
-    """Those of a VM, or of all, oldest first. :raises BlixardError:"""
+    """Return the backups of one VM or all VMs, oldest first. :raises BlixardError: as `find`."""
     return (await find(core, store, lambda label: uuid in {"", label.uuid})).backups
 
 
 async def with_damage(
     core: Core, backups: Sequence[VmBackup], *, store: str
 ) -> tuple[VmBackup, ...]:
-    """The same backups, with `damage` set on those that are marked. :raises BlixardError:"""
+    """Return the backups with `damage` set from their marks. :raises BlixardError: as `find`."""
     async with core.backups.visit(store) as visit:
         return await visit.run(partial(_with_damage, backups=backups))
 
 
 def damage_warnings(backups: Sequence[VmBackup]) -> tuple[str, ...]:
-    """One warning for each VM that has damaged backups among these."""
+    """Return a warning for each VM that has damaged backups in the list."""
     counts = Counter(backup.name for backup in backups if backup.damage)
     return tuple(damage_warning(name, count) for name, count in sorted(counts.items()))
 
 
 def damage_warning(name: str, count: int) -> str:
-    """Tells a user that a VM has damaged backups."""
+    """Return the warning that a VM has damaged backups."""
     subject = f"1 backup of {name} is" if count == 1 else f"{count} backups of {name} are"
     return f"{subject} damaged and cannot be restored: see 'blixard vm backup list {name}'"
 
 
 async def delete_backups(core: Core, backups: Sequence[VmBackup], *, store: str) -> Freed:
-    """Delete them, and free what no backup needs any more. :raises BlixardError:"""
+    """Delete backups and free unreferenced chunks. :raises BlixardError: if the store fails."""
     async with core.backups.visit(store) as visit:
-        own_bytes = await visit.run(partial(_delete, labels=[label_of(one) for one in backups]))
+        own_bytes = await visit.run(
+            partial(_delete, labels=[label_of(backup) for backup in backups])
+        )
     freed = await core.backups.prune(store)
     return freed._replace(freed_bytes=freed.freed_bytes + own_bytes)
 
@@ -74,7 +80,7 @@ def _found(store: Store, wanted: Callable[[Label], bool]) -> Found:
             continue  # deleted meanwhile
         except Damaged as error:
             unreadable[label] = f"its manifest {error}"
-    backups.sort(key=lambda one: (one.created_at_ms, one.id))
+    backups.sort(key=lambda backup: (backup.created_at_ms, backup.id))
     return Found(tuple(backups), unreadable)
 
 
@@ -88,7 +94,7 @@ def _with_damage(store: Store, backups: Sequence[VmBackup]) -> tuple[VmBackup, .
 
 
 def _delete(store: Store, labels: Sequence[Label]) -> int:
-    """Durably: no manifest may come back after its pieces have gone."""
+    """Delete manifests durably, so that none reappears without its chunks. Return their size."""
     size = 0
     paths = [store.directory.manifest_path(label) for label in labels]
     for path in paths:

@@ -1,4 +1,4 @@
-"""Where the calls about backups of VMs are carried out."""
+"""Chooses the node that runs a backup call, and follows a VM that migrates during a backup."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ TRIES = 25
 
 
 def store_node(state: ClusterState, here: str, request: Any) -> str:
-    """The node that opens the store: where a directory is not shared, the VM's has its backups."""
+    """Return the node that opens the store; by default the VM's, as a store may not be shared."""
     if isinstance(request, r.RestoreVmRequest) and request.replace:
         old = state.vm(request.new_name or request.name)
         if old is not None and request.host_is_off:
             usable = request.node in state.nodes and state.level >= INTEGRITY_LEVEL
             return request.node if usable else here
-        if old is not None:  # if its node is silent, this one refuses and names the remedy
+        if old is not None:  # if its node is unreachable, fail here with a hint at host_is_off
             return here if why_unknown(state, old.node) else old.node
     if request.node:
         named: str = request.node
@@ -38,10 +38,10 @@ def store_node(state: ClusterState, here: str, request: Any) -> str:
 
 
 async def opens_store_here(core: Core, call: Call, node: str) -> bool:
-    """Whether this node stands in for the `node` that `store_node` chose, which has just failed.
+    """Return whether to open the store here because the `node` from `store_node` has just failed.
 
-    `store_node` does the same once the state has that node as silent. A node that the caller has
-    named, or whose VM is replaced in place, has no substitute.
+    `store_node` falls back in the same way once the state records the node as unreachable. There is
+    no fallback if the caller named the node, or if a VM is replaced in place.
     """
     request: Any = call.request
     if call.asked or request.node or getattr(request, "replace", False):
@@ -52,9 +52,9 @@ async def opens_store_here(core: Core, call: Call, node: str) -> bool:
 async def following(
     call: Call, carry_out: Callable[[Call], AsyncGenerator[Value, None]]
 ) -> AsyncGenerator[Value, None]:
-    """The items of BackupVm from wherever the VM is.
+    """Yield the items of BackupVm, repeating the call on the new node if the VM migrates.
 
-    :param call: with its request id, by which each node knows the backup.
+    :param call: must have its request ID, from which every node derives the same backup ID.
     """
     tries = 0
     while True:
@@ -65,7 +65,7 @@ async def following(
                     moved = isinstance(item, r.BackupVmProgress) and bool(item.moved_to)
                     yield item
         except BlixardError as error:
-            # The node that it has left may be rebooted at once, and the other not be ready.
+            # After a migration, the source may be rebooting and the target may not be ready yet.
             if error.code is not Code.UNAVAILABLE or not tries:
                 raise
             tries -= 1

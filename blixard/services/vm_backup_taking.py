@@ -1,4 +1,4 @@
-"""Taking one backup of a VM of this node."""
+"""Takes a backup of a VM on this node."""
 
 from __future__ import annotations
 
@@ -41,25 +41,25 @@ from blixard.vm.checkpoints import DiskReader, Reading
 _log = structlog.get_logger(__name__)
 
 SETBACKS_MAX = 30
-"""So often a reading may end with no less owed than after the one before."""
+"""Maximum number of interrupted passes that do not reduce the amount of dirty data."""
 AGAIN_SECONDS = 0.5
 GIVE_WAY_SECONDS = 0.5
-"""What is under way may take so long when the disks are wanted."""
+"""How long reads in progress may continue once another operation needs the disks."""
 _ROOT = ""
 
 _taking: WeakValueDictionary[tuple[int, str, str], asyncio.Lock] = WeakValueDictionary()
-"""Two at a time of one VM into one store would drop each other's checkpoints."""
+"""One lock per VM and store, because concurrent backups would drop each other's checkpoints."""
 
 
 class Taken(NamedTuple):
-    """A backup, and what there is to say of it."""
+    """A completed backup and its warnings."""
 
     backup: VmBackup
     warnings: tuple[str, ...] = ()
 
 
 class Moved(BlixardError):
-    """The VM is on another `node`, where its backup can be taken."""
+    """The VM has moved to `node`, where the backup must be taken."""
 
     def __init__(self, vm: VmRecord) -> None:
         message = f"VM {vm.name} is on {vm.node} now: ask again"
@@ -77,21 +77,21 @@ async def take_backup(
     schedule: str = "",
     progress: Progress | None = None,
 ) -> Taken:
-    """Back a VM up, unless the store has that backup. It may be cancelled at any point.
+    """Back up a VM, unless the store already has that backup. Safe to cancel at any point.
 
-    :param full: read all of the disks, and verify each piece that is reused from the store.
+    :param full: read all of the disks, and verify each chunk that is reused from the store.
     :raises BlixardError: `Moved`, among others.
     """
     stores = core.backups
     store = stores.named(store)
-    turn = _taking.setdefault((id(stores), store, uuid), asyncio.Lock())
+    lock = _taking.setdefault((id(stores), store, uuid), asyncio.Lock())
 
     async def attempt(*, full: bool) -> Taken:
         async with stores.visit(store) as visit:
             taking = _Taking(core, uuid, visit, progress or (lambda done, total: None))
             return await taking.run(backup_id, schedule, full=full)
 
-    async with turn, stores.places[store]:
+    async with lock, stores.places[store]:
         try:
             taken = await attempt(full=full)
         except Damaged as found:
@@ -113,7 +113,7 @@ async def _after_backup(core: Core, store: str, backup: VmBackup) -> tuple[str, 
             damaged = await visit.run(partial(_assess, uuid=backup.uuid))
             stores.health[store] = await visit.run(lambda at: read_health(at.directory))
             waiting = await visit.run(lambda at: marks.retired(at.directory))
-        if waiting:  # perhaps for this very backup
+        if waiting:  # the retired data may have been waiting for this backup to finish
             await stores.prune(store, tries=1)
     except BlixardError as error:
         _log.warning("cannot tidy a backup store after a backup", store=store, error=str(error))
@@ -121,7 +121,7 @@ async def _after_backup(core: Core, store: str, backup: VmBackup) -> tuple[str, 
 
 
 class _Moment(NamedTuple):
-    """What a VM was at a checkpoint; `volumes` are the names of those read, by their UUIDs."""
+    """A VM's state at a checkpoint. `volumes` maps the UUIDs of the volumes read to their names."""
 
     vm: VmRecord
     at_ms: int
@@ -140,9 +140,9 @@ class _Taking:
 
     async def run(self, backup_id: str, schedule: str, *, full: bool) -> Taken:
         visit = self._visit
-        there, last = await visit.run(partial(_earlier, uuid=self._uuid, backup_id=backup_id))
-        if there is not None:
-            return Taken(there)
+        existing, last = await visit.run(partial(_earlier, uuid=self._uuid, backup_id=backup_id))
+        if existing is not None:
+            return Taken(existing)
         vm = await self._at_rest()
         await visit.run(lambda store: store.take_lease(Purpose.WRITE))
         if full:
@@ -151,7 +151,7 @@ class _Taking:
             last = None
         image = await self._image(vm, None if last is None else last.image)
         if last is not None and not full and await visit.run(partial(_has_disks, body=last)):
-            had = {_ROOT: last.root} | {one.uuid: one.content for one in last.volumes}
+            had = {_ROOT: last.root} | {volume.uuid: volume.content for volume in last.volumes}
             self._disks = {key: DiskCopy(content) for key, content in had.items()}
             self._since = last.checkpoint
         moment = await self._read_disks(await visit.run(lambda store: store.directory.id))
@@ -171,7 +171,7 @@ class _Taking:
         )
 
     async def _at_rest(self) -> VmRecord:
-        """The VM, once it has its disks and is not on its way. :raises BlixardError:"""
+        """Wait until the VM is created and not migrating. :raises BlixardError: if it is gone."""
         async for _ in self._core.consensus.watch():
             vm = self._record()
             if vm.moving is UNSET and vm.report.state is not VmState.CREATING:
@@ -222,8 +222,8 @@ class _Taking:
         return Content(copy.size_bytes, copy.lists)
 
     async def _read_disks(self, store_id: str) -> _Moment:
-        """Read at one checkpoint after the other, until nothing is owed."""
-        setbacks, owed, why = 0, None, ""
+        """Read from successive checkpoints until a pass ends with no dirty blocks left."""
+        setbacks, previous_left, why = 0, None, ""
         while setbacks < SETBACKS_MAX:
             before = await self._at_rest()
             try:
@@ -246,17 +246,17 @@ class _Taking:
                 why = error.message
                 await asyncio.sleep(AGAIN_SECONDS)
             left = self._owed_bytes()
-            setbacks += owed is not None and left >= owed
-            owed = left
+            setbacks += previous_left is not None and left >= previous_left
+            previous_left = left
         message = f"the backup of VM {self._record().name} had to give way too often to end: {why}"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
 
     async def _read(self, reading: Reading) -> _Moment | None:
-        """None where it had to give way."""
+        """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
         vm, at_ms, state = self._record(), self._core.now_ms(), self._core.machine.state
         read = {Path(path).stem: reader for path, reader in reading.volumes.items()}
         attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
-        volumes = {one.uuid: one.name for one in attached if one.uuid in read}
+        volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in read}
         readers = {_ROOT: reading.root} | {uuid: read[uuid] for uuid in volumes}
         self._disks = {key: self._disks.get(key) or DiskCopy(None) for key in readers}
         for key, reader in readers.items():
@@ -313,7 +313,7 @@ class _Taking:
     def _publish(
         self, store: Store, backup: VmBackup, moment: _Moment, image: manifest.Image
     ) -> VmBackup:
-        """The last pack, and then the manifest. Blocks."""
+        """Write the last pack and then the manifest. Blocking."""
         vm, pieces = moment.vm, store.pieces
         disks = tuple(disk for disk in vm.spec.disks if disk.volume in backup.volumes)
         spec = replace(vm.spec, user_data="", disks=disks)
@@ -347,17 +347,17 @@ class _Taking:
 
 
 def _earlier(store: Store, uuid: str, backup_id: str) -> tuple[VmBackup | None, Body | None]:
-    """The backup of that id, if it is there; else the VM's newest that can be read. Blocks."""
+    """Return the backup with that ID if it exists, else the newest readable body. Blocking."""
     directory = store.directory
     heads: list[VmBackup] = []
-    for label in reversed([one for one in directory.labels() if one.uuid == uuid]):
-        # Ids say when a backup was asked for, to the second: one of the last few is the newest.
+    for label in reversed([label for label in directory.labels() if label.uuid == uuid]):
+        # IDs hold the request time to the second, so the newest backup is among the last few.
         if len(heads) < 8 or label.id == backup_id:
             with suppress(Damaged, FileNotFoundError):
                 heads.append(directory.head(label).backup)
-    if there := [one for one in heads if one.id == backup_id]:
-        return there[0], None
-    for backup in sorted(heads, key=lambda one: -one.created_at_ms):
+    if existing := [head for head in heads if head.id == backup_id]:
+        return existing[0], None
+    for backup in sorted(heads, key=lambda head: -head.created_at_ms):
         with suppress(Damaged, FileNotFoundError):
             return None, directory.manifest(manifest.label_of(backup)).body
     return None, None
@@ -368,7 +368,7 @@ def _verify_reused(store: Store) -> None:
 
 
 def _assess(store: Store, uuid: str) -> int:
-    """How many backups of a VM are damaged: a new one may have found damage or repaired it."""
+    """Count a VM's damaged backups. A new backup may have found or repaired damage."""
     health = read_health(store.directory)
     if not health.damaged_packs and all(label.uuid != uuid for label in health.damaged_backups):
         return 0
@@ -378,8 +378,8 @@ def _assess(store: Store, uuid: str) -> int:
 
 
 def _has(store: Store, contents_: Iterable[Content]) -> bool:
-    return all(contents.is_whole(store.pieces, one) for one in contents_)
+    return all(contents.is_whole(store.pieces, content) for content in contents_)
 
 
 def _has_disks(store: Store, body: Body) -> bool:
-    return _has(store, (body.root, *(one.content for one in body.volumes)))
+    return _has(store, (body.root, *(volume.content for volume in body.volumes)))

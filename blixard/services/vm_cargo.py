@@ -1,7 +1,7 @@
-"""What a VM brings beside its root disk: its volumes' content, firmware variables, TPM state.
+"""Stages the extra files of an imported VM: its volumes, UEFI variables and TPM state.
 
-All of it is on this node, durably, before the command that makes the VM is proposed. So no worker
-ever finds a volume without its file, and makes an empty one.
+The files are durable on this node before the command that creates the VM is proposed. Otherwise a
+worker could find a volume without its file and create an empty file.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from blixard.vm.pending import PendingFile
 from blixard.vm.volume_files import remove_volume
 
 _UNSURE = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
-"""Failures of a proposal after which it may be carried out all the same."""
+"""Errors after which a proposed command may still be applied."""
 
 
 class Cargo:
-    """That of one VM; made by `loading`."""
+    """The extra files of one VM. Create an instance with `loading`."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -45,12 +45,12 @@ class Cargo:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the VM could as well be made on another node."""
+        """Whether there are no extra files, so that the VM could be created on any node."""
         return not self._files and self.boot_state == BootState()
 
     @asynccontextmanager
     async def volume(self, name: str) -> AsyncIterator[int]:
-        """An empty file, into which the block writes a volume as qcow2."""
+        """Provide an empty file, to which the block writes a volume in qcow2 format."""
         path = self._core.files.volume(draw_uuid(self._core.random))
         with storage_errors(path.parent, f"make the volume {name}"):
             file = await in_thread(partial(PendingFile, path), undo=PendingFile.close)
@@ -67,21 +67,25 @@ class Cargo:
         self._sizes[name] = max(1, -(-size_bytes // MIB))
 
     def sized(self, spec: VmSpec) -> VmSpec:
-        """The spec with the sizes that the volumes have turned out to have."""
+        """Return the spec with the real sizes of the volumes."""
         sizes = self._sizes
-        disks = (replace(one, size_mib=sizes.get(one.volume, one.size_mib)) for one in spec.disks)
+        disks = (
+            replace(disk, size_mib=sizes.get(disk.volume, disk.size_mib)) for disk in spec.disks
+        )
         return replace(spec, disks=tuple(disks))
 
     def named_in(self, body: c.ImportVm) -> c.ImportVm:
-        """The command with the UUIDs under which the files lie."""
+        """Return the command with the UUIDs under which the files are stored."""
         volumes = tuple(
-            replace(one, uuid=self._files[one.name].path.stem) if one.name in self._files else one
-            for one in body.volumes
+            replace(volume, uuid=self._files[volume.name].path.stem)
+            if volume.name in self._files
+            else volume
+            for volume in body.volumes
         )
         return replace(body, vm=replace(body.vm, uuid=self._uuid), volumes=volumes)
 
     async def deliver(self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]) -> Outcome:
-        """Put the files in place, and commit; they go again where the VM is surely not made."""
+        """Put the files in place and commit. Remove them if the VM was certainly not created."""
         try:
             with storage_errors(self._core.files.vms, f"keep the files of {spec.name}"):
                 await in_thread(partial(self._place, spec))
@@ -94,12 +98,12 @@ class Cargo:
             if error.code not in _UNSURE:
                 await in_thread(self._remove)
             raise
-        if outcome.key != self._uuid:  # the same call came twice, and the other one was first
+        if outcome.key != self._uuid:  # a concurrent duplicate of this call committed first
             await in_thread(self._remove)
         return outcome
 
     def close(self) -> None:
-        """Blocks."""
+        """Close the files. Blocking."""
         for file in self._files.values():
             file.close()
 
@@ -117,7 +121,7 @@ class Cargo:
 
 @asynccontextmanager
 async def loading(core: Core) -> AsyncIterator[Cargo]:
-    """An empty cargo; what was not delivered in the block is gone after it."""
+    """Provide an empty `Cargo`. Files that were not delivered are discarded on exit."""
     cargo = Cargo(core)
     try:
         yield cargo

@@ -1,4 +1,4 @@
-"""VmService/ExportVm: a VM that is off as an archive; see blixard.model.vm_archive."""
+"""Implements ExportVm, which streams a stopped VM as an archive (`blixard.model.vm_archive`)."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ from blixard.vm import boot_state
 
 
 async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
-    """The archive in order, after items that tell how far the disk is put together.
+    """Stream the progress of flattening the disk, followed by the archive.
 
-    The disk is put together in a file without a name, which goes with whatever ends the call.
-    A VM that is started or deleted meanwhile ends it.
+    The disk is flattened into an unnamed file, which disappears however the call ends. The export
+    fails if the VM is started or deleted during that step.
     """
     core = ctx.core
     record = core.vm(request.name)
@@ -66,13 +66,13 @@ async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r
 
 
 def _nameless(directory: Path) -> BinaryIO:
-    # Closed by whoever asked for it, in a thread too.
+    # `scratch` closes the file, also in a thread.
     return cast("BinaryIO", tempfile.TemporaryFile(dir=directory))
 
 
 @asynccontextmanager
 async def scratch(core: Core) -> AsyncIterator[BinaryIO]:
-    """An empty file without a name, where the disks of VMs lie."""
+    """Provide an empty, unnamed file in the directory that holds the VMs' disks."""
     with storage_errors(core.files.vms, "make a file for the export"):
         file = await in_thread(partial(_nameless, core.files.vms), undo=lambda made: made.close())
     try:
@@ -84,7 +84,7 @@ async def scratch(core: Core) -> AsyncIterator[BinaryIO]:
 async def _put_together(
     core: Core, record: VmRecord, fd: int, progress: Progress
 ) -> tuple[ImageFormat, str]:
-    """Write the disk to an open file; its format and SHA-256 (hex)."""
+    """Write the flattened disk to an open file. Return its format and SHA-256 (hex)."""
     task = asyncio.current_task()
     assert task is not None
 
@@ -111,7 +111,7 @@ async def _put_together(
 async def _parts(
     core: Core, head: Callable[[int, str, str], bytes], fd: int, format_: ImageFormat, sha256: str
 ) -> AsyncGenerator[r.VmArchivePart, None]:
-    """The archive itself; the last part has its SHA-256."""
+    """Yield the parts of the archive. The last part carries the archive's SHA-256."""
     now_ms, size = core.now_ms(), os.fstat(fd).st_size
     name = next(name for name, of in archive.DISKS.items() if of is format_)
     begin = head(now_ms, name, sha256) + archive.header(name, size, now_ms)
@@ -132,7 +132,7 @@ async def _parts(
 
 
 async def _boot_state(core: Core, record: VmRecord) -> BootState:
-    """Empty while members of an older version, which could not import it, are in the cluster."""
+    """Return the UEFI variables and TPM state; empty if older nodes could not import them."""
     spec = record.spec
     if core.state.level < HARDWARE_LEVEL:
         return BootState()
@@ -147,8 +147,8 @@ async def _boot_state(core: Core, record: VmRecord) -> BootState:
 def _head(
     record: VmRecord, state: BootState, now_ms: int, disk_name: str, disk_sha256: str
 ) -> bytes:
-    # Addresses are of this cluster. The rest is as an older version reads it, where it says nothing
-    # newer.
+    # Addresses are specific to this cluster. The rest is written in a form that older versions can
+    # read, unless the spec uses newer features.
     nics = tuple(
         replace(nic, address=msgspec.UNSET, forwards=msgspec.UNSET) for nic in record.spec.nics
     )

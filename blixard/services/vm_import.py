@@ -1,7 +1,7 @@
-"""VmService/ImportVm: a VM from an archive.
+"""Implements ImportVm, which creates a VM from an archive.
 
-That is one of ExportVm (blixard.model.vm_archive), or another hypervisor's machine with its files
-(blixard.services.machine_import).
+The archive comes either from ExportVm (`blixard.model.vm_archive`) or from another hypervisor
+(`blixard.services.machine_import`).
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from blixard.services.vm_landing import Landing, made_by
 def import_vm(
     arrivals: Arrivals,
 ) -> Callable[[Request, r.ImportVmRequest], Awaitable[r.VmReply]]:
-    """The handler of ImportVm: the call's body is the archive."""
+    """Return the ImportVm handler. The call's body is the archive."""
     unpackers = asyncio.Semaphore(CONCURRENCY)
 
     async def handle(ctx: Request, request: r.ImportVmRequest) -> r.VmReply:
@@ -49,7 +49,7 @@ def import_vm(
         ):
             if description is None:
                 return await _import_archive(ctx, request, reader, cargo)
-            await arrivals.forgotten()  # what passes through the store has no record in the end
+            await arrivals.forgotten()  # sweep later: some disks only pass through the store
             return await import_machine(ctx, request, description, reader, cargo)
 
     return handle
@@ -58,7 +58,7 @@ def import_vm(
 async def _import_archive(
     ctx: Request, request: r.ImportVmRequest, reader: ArchiveReader, cargo: Cargo
 ) -> r.VmReply:
-    """The whole VM: the archive's, but for what the caller gives and what is one VM's alone."""
+    """Import an ExportVm archive, with the caller's overrides and new identities for the NICs."""
     manifest = await reader.head()
     if request.root_disk:
         raise invalid("root_disk", "an archive of vm export has only one disk: leave it out")
@@ -74,7 +74,7 @@ async def _import_archive(
 
 
 def _named(spec: VmSpec, name: str) -> VmSpec:
-    """Under another name, a host name that followed the old one follows the new one."""
+    """Rename a spec. A hostname that equals the old name follows the new name."""
     hostname = "" if spec.hostname == spec.name else spec.hostname
     return replace(spec, name=name, hostname=hostname)
 

@@ -1,7 +1,7 @@
-"""A VM that comes with its disks, by import or adoption: decided, foreseen and made.
+"""Plans and registers a VM that arrives with its disks, by import or adoption.
 
-Its root disk becomes an image of the store, under all the rules for images, and the VM is built on
-it like any other. All records come with one command, so that none is there without the others.
+The root disk becomes a regular image in the store, and the VM is built on that image like any other
+VM. A single command creates all records atomically.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ _NO_CONTENT = "0" * 64
 
 
 class Landing:
-    """One VM on its way in.
+    """The registration of one imported VM.
 
-    :param spec: all of it but for its image.
-    :param volumes: the names of those that come with it, which have to be new.
-    :param had: the interfaces for which its network-config was written.
-    :raises BlixardError: for a spec that is not valid, a name that is taken, or by a policy.
+    :param spec: the complete spec, except for the image.
+    :param volumes: the names of the imported volumes, which must not exist yet.
+    :param had: the NICs for which the VM's network-config was written.
+    :raises BlixardError: if the spec is invalid, a name is taken, or a policy forbids the VM.
     """
 
     def __init__(
@@ -66,11 +66,11 @@ class Landing:
         ctx.judge_new_vm(spec)
 
     def check(self, cargo: Cargo, disk_bytes: int = 0) -> None:
-        """Refuse what can be told before gigabytes are taken in. :raises BlixardError:"""
+        """Raise any BlixardError that is detectable before gigabytes are transferred."""
         self._decide(self._ctx.core.state, _outline(disk_bytes), cargo)
 
     def foresee(self, cargo: Cargo, disk_bytes: int = 0) -> Vm:
-        """The VM as it would be, without what only its disk tells. :raises BlixardError:"""
+        """Preview the VM, without details that need its disk. :raises BlixardError: if rejected."""
         state = self._ctx.rehearse(self._decide(self._ctx.core.state, _outline(disk_bytes), cargo))
         record = state.vm(self._wish.spec.name)
         assert record is not None, "or it was refused"
@@ -80,7 +80,7 @@ class Landing:
         return replace(vm, uuid="", image="", image_sha256="", spec=spec)
 
     async def commit(self, stored: StoredImage, cargo: Cargo) -> Outcome:
-        """Make the VM on an image that has just been stored. :raises BlixardError:"""
+        """Create the VM on a newly stored image. :raises BlixardError: if that is rejected."""
         ctx = self._ctx
 
         async def propose() -> Outcome:
@@ -120,13 +120,13 @@ class Landing:
 
 
 def made_by(core: Core, outcome: Outcome, name: str) -> Vm:
-    """The VM of a command, which may be gone again. `name` is the one that was asked for."""
+    """Return the VM that a command created, or a placeholder called `name` if it is deleted."""
     record = core.state.vms.get(outcome.key)
     return views.gone_vm(outcome.key, name) if record is None else views.vm(record, core.state)
 
 
 def _outline(disk_bytes: int) -> StoredImage:
-    """Stands for a disk that has not come yet; 0 where its size is not known."""
+    """Return a placeholder for a disk that has not arrived. `disk_bytes` is 0 if unknown."""
     return StoredImage(
         sha256=_NO_CONTENT,
         format=ImageFormat.QCOW2,
@@ -137,9 +137,9 @@ def _outline(disk_bytes: int) -> StoredImage:
 
 
 def _planned(state: ClusterState, wish: Wish, *, here: bool) -> Plan:
-    """The VM here, where its disk is; elsewhere where this node cannot take it.
+    """Place the VM on this node, which has its disk, or elsewhere if this node cannot run it.
 
-    :param here: it has files that no other node could fetch.
+    :param here: the VM has files that other nodes cannot fetch, so it must stay on this node.
     """
     try:
         return plan(state, wish)
@@ -150,7 +150,7 @@ def _planned(state: ClusterState, wish: Wish, *, here: bool) -> Plan:
 
 
 def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> ImageRecord:
-    """The record that names the disk's content: the one that does, or one of the VM's name."""
+    """Return the image record for the disk: an existing record, or a new one named after the VM."""
     old = state.image_by_content(stored.sha256)
     image = ImageRecord(
         name=name,
@@ -166,7 +166,7 @@ def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> I
         return replace(image, name=old.name, version=old.version, metadata=old.metadata)
     if image.key in state.images:
         raise invalid("spec.name", f"image {image.key} exists with another content: name another")
-    if image.key in core.machine.state.images:  # the caller does not see it
+    if image.key in core.machine.state.images:  # belongs to a tenant outside the caller's scope
         raise BlixardError(
             Code.ALREADY_EXISTS,
             f"there is an image {image.key} that is not yours: choose another name",

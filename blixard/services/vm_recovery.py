@@ -1,4 +1,4 @@
-"""VmService/RecoverVm: a VM starts from its copy, once it is sure that its guest runs nowhere."""
+"""Implements VmService/RecoverVm: failover to a replica once the guest is known not to run."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from blixard.state.silence import why_unknown
 from blixard.state.vm_recoveries import has_shut_itself_down
 
 ANSWER_SECONDS = 45.0
-"""How long a node has to look at a VM's disks, and to end its guest."""
+"""How long a node may take to check a VM's disks and power off its guest."""
 
 _memo = msgspec.msgpack.Decoder(VmRecovery)
 
 
 async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmReply:
-    """Give the VM to the holder of its copy; a dry run ends no guest and proposes nothing."""
+    """Fail a VM over to a replica node. A dry run stops no guest and proposes nothing."""
     core = ctx.core
     ctx.check_level(RECOVERY_LEVEL)
     if not request.dry_run and (known := ctx.repeated()) is not None:
@@ -57,13 +57,13 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
             field="name",
         )
 
-    # Judged now: a node that answers stops the guest below, and may report that before the commit.
+    # Evaluate now: a reachable node stops the guest below, and may report that before the commit.
     stays_off = has_shut_itself_down(core.state, vm) if lost else None
     backup = await newest_backup(core, vm) if vm.has_copy else None
 
     def plan(state: ClusterState) -> Planned:
         now = state.vms.get(vm.uuid)
-        # What was found out, or said, is about that host; and about those disks, if it answers.
+        # The fencing statement holds only for that host, and a report of loss for those disks.
         same = now is not None and now.permit_epoch == vm.permit_epoch
         if now is None or not same or (lost and now.revision != vm.revision):
             raise BlixardError(Code.CONFLICT, f"VM {vm.name} changed meanwhile: look at it again")
@@ -101,12 +101,12 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
 
 
 def _came(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
-    """Whether a VM was recovered from the node that is named, which may be removed since."""
+    """Return whether the VM failed over from `from_node`, which may have been removed since."""
     return bool(vm.recovery and vm.recovery.source == request.from_node)
 
 
 def _is_elsewhere(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
-    """Whether what is asked for is done: the same command again changes nothing."""
+    """Return whether the requested failover has already happened, making the call idempotent."""
     if request.from_node:
         return vm.node != request.from_node
     return vm.is_recovered and vm.node == request.node
@@ -130,11 +130,11 @@ def _reply(
 
 
 async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | None:
-    """Which disk the VM's node says is lost, or ''; None where it is silent, and said to be off.
+    """Describe the disks that the VM's node has lost; '' for none, None if it is unreachable.
 
-    A dry run starts no guest, so it needs no such statement.
+    An unreachable node requires `host_is_off`, except in a dry run, which starts no guest.
 
-    :raises BlixardError: where neither the node nor a person says anything.
+    :raises BlixardError: if the node is unreachable and its host is not confirmed to be off.
     """
     if not (silent := why_unknown(core.state, vm.node)):
         try:
@@ -150,12 +150,12 @@ async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | 
 
 
 async def lost_disks(core: Core, vm: VmRecord) -> str:
-    """Which disks the VM's node reports as lost; '' for none. :raises BlixardError: as `_asked`."""
+    """Return the disk loss that the VM's node reports, or ''. :raises BlixardError: as `_asked`."""
     return await _asked(core, vm, end_guest=False)
 
 
 async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
-    """What the VM's node says is lost. :raises BlixardError: UNAVAILABLE where it says nothing."""
+    """Query the VM's node for lost disks. :raises BlixardError: UNAVAILABLE if unreachable."""
     request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=end_guest)
     with suppress(TimeoutError):
         async with asyncio.timeout(ANSWER_SECONDS):
@@ -164,7 +164,7 @@ async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
             while not why_unknown(core.state, vm.node):
                 try:
                     reply = await core.ask(vm.node, request)
-                except BlixardError as error:  # a guest can take longer to end than one call may
+                except BlixardError as error:  # stopping a guest can outlast one call's deadline
                     if error.code is not Code.DEADLINE_EXCEEDED:
                         raise
                 else:
@@ -174,12 +174,15 @@ async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
 
 
 async def check_vm_disks(ctx: Request, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
-    """Whether a disk of a VM of this node is lost; asked by the node that would recover it."""
+    """Report whether a local VM has lost a disk. Called by the node that runs the failover."""
     return await _checked(ctx.core, request)
 
 
 async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
-    """A guest runs on with a file that was removed. Once it is off, nothing starts it without."""
+    """Check a local VM's disks, and power off the guest on request if a disk is lost.
+
+    A guest keeps running after its disk file is removed. Once off, it cannot start without it.
+    """
     await core.consensus.read_index()
     vm = core.vm(request.name)
     if vm.node != core.node or vm.revision != request.revision:
@@ -187,17 +190,17 @@ async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisks
     if vm.recovering:  # no guest has run here
         failed = vm.report.state is VmState.FAILED
         return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
-    look = partial(_gone, dict(_files(core, vm)))
-    if (gone := await in_thread(look)) and request.end_guest:
+    find_missing = partial(_gone, dict(_files(core, vm)))
+    if (gone := await in_thread(find_missing)) and request.end_guest:
         await core.end_guest(vm.uuid)
-        gone = await in_thread(look)  # a step that was under way may have made one
+        gone = await in_thread(find_missing)  # a step in progress may have created the file
     if not gone:
         return r.CheckVmDisksReply(lost=await why_unusable(core, vm, end_guest=request.end_guest))
     return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}")
 
 
 def _files(core: Core, vm: VmRecord) -> Iterator[tuple[str, Path]]:
-    """The disks that a VM has had, each in words and as its file."""
+    """Yield the description and path of each disk that has been created for a VM."""
     yield "the root disk", core.files.vm(vm.uuid).disk
     for disk in vm.spec.disks:
         if (volume := core.state.volumes[disk.volume]).made:
@@ -205,11 +208,11 @@ def _files(core: Core, vm: VmRecord) -> Iterator[tuple[str, Path]]:
 
 
 def _gone(files: Mapping[str, Path]) -> list[str]:
-    return [what for what, path in files.items() if not _is_there(path)]
+    return [description for description, path in files.items() if not _is_there(path)]
 
 
 def _is_there(path: Path) -> bool:
-    """A file that cannot even be looked at is on a disk that has failed."""
+    """Return whether a file exists and is not empty. An I/O error counts as a failed disk."""
     try:
         return path.stat().st_size > 0
     except OSError:

@@ -1,7 +1,8 @@
-"""VmService/RestoreVm: a VM from a backup, as a new one or in the place of one that is there.
+"""Implements RestoreVm, which restores a backup as a new VM or in place of an existing VM.
 
-All its files are whole on this node before one command records it. Until then nothing that a VM
-has is touched; afterwards its worker exchanges the files (blixard.reconcile.restoring).
+All files are complete on this node before a single command records the restore. Until then, no file
+of an existing VM is touched. Afterwards the VM's worker swaps the files (see
+`blixard.reconcile.restoring`).
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from blixard.services.vm_restore_files import Unpacking, staged
 
 
 class RestoreService:
-    """The handler, with what it needs to bring an image."""
+    """The RestoreVm handler. `arrivals` protects the restored image until it has a record."""
 
     def __init__(self, arrivals: Arrivals) -> None:
         self._arrivals = arrivals
@@ -47,7 +48,7 @@ class RestoreService:
     async def restore_vm(
         self, ctx: Request, request: r.RestoreVmRequest
     ) -> AsyncIterator[r.RestoreVmProgress]:
-        """How far it is, then the VM."""
+        """Restore a VM, and stream the progress followed by the VM."""
         if (known := ctx.repeated()) is not None:
             vm = made_by(ctx.core, known, request.new_name or request.name)
             yield r.RestoreVmProgress(vm=vm, backup=known.memo.decode())
@@ -135,7 +136,7 @@ def _label_warnings(
 
 
 def _check_same_target(core: Core, request: r.RestoreVmRequest, target: VmRecord | None) -> None:
-    """The backup was selected for `target`. Another VM may have got its name since then."""
+    """Check that no other VM took the name since the backup was selected for `target`."""
     current = core.state.vm(request.new_name or request.name) if request.replace else None
     if current is not None and (target is None or target.uuid != current.uuid):
         raise BlixardError(
@@ -160,18 +161,18 @@ async def _user_data(core: Core, request: r.RestoreVmRequest, found: Manifest) -
     if sealed is None or request.without_user_data:
         return ""
     box: secretbox.SecretBox | None = core.secrets
-    but = ""
+    why_not = ""
     if sealed.key_id != core.secrets.key_id:
         try:
             box = await in_thread(partial(secretbox.find_box, core.backups.old_keys, sealed.key_id))
         except BlixardError as error:
-            box, but = None, f" (of those that it names, {error.message})"
+            box, why_not = None, f" (of those that it names, {error.message})"
     if box is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the user-data in backup {found.backup.id} was sealed by another cluster, with key "
             f"{shown(sealed.key_id)}: copy the file pki/{secretbox.KEY_FILE} of that cluster to "
-            f"{core.node}, and name it in the setting backup.old_keys there{but}; or restore "
+            f"{core.node}, and name it in the setting backup.old_keys there{why_not}; or restore "
             "the VM without its user-data, which a guest with its old identity does not read again",
             field="without_user_data",
         )
@@ -179,7 +180,7 @@ async def _user_data(core: Core, request: r.RestoreVmRequest, found: Manifest) -
 
 
 async def _check_place(core: Core, back: Return) -> None:
-    """The disks of a VM that the cluster has lost may lie where the restored one's would."""
+    """Reject the restore if files of an orphaned VM with the same UUID are still on this node."""
     directory = core.files.vm(back.uuid).directory
     known = core.machine.state.vms.get(back.uuid)
     if (known is None or known.node != core.node) and await in_thread(directory.exists):

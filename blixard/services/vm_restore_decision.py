@@ -1,4 +1,4 @@
-"""The command that brings a VM back from a backup."""
+"""Builds the command that restores a VM from a backup."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from blixard.state.silence import why_unknown
 
 
 class Return:
-    """One VM on its way back. `warnings` are those of the last decision.
+    """The plan for restoring one VM. `warnings` holds the warnings of the latest `decide` call.
 
-    :param spec: the backup's, with its user-data in the clear.
-    :param fence: set if the VM to replace is on another node, whose host is off.
-    :raises BlixardError: where the caller may not have it so.
+    :param spec: the spec from the backup, with its user-data decrypted.
+    :param fence: set if the VM to replace is on another node whose host is off.
+    :raises BlixardError: if the spec is invalid, or the tenant or identity is not allowed.
     """
 
     def __init__(
@@ -48,8 +48,8 @@ class Return:
         self._ctx, self._request, self._body = ctx, request, found.body
         self._fence = fence
         self.backup, self._name = found.backup, request.new_name or request.name
-        sizes = (-(-one.content.size_bytes // MIB) for one in found.body.volumes)
-        disks = (replace(one, size_mib=mib) for one, mib in zip(spec.disks, sizes, strict=True))
+        sizes = (-(-volume.content.size_bytes // MIB) for volume in found.body.volumes)
+        disks = (replace(disk, size_mib=mib) for disk, mib in zip(spec.disks, sizes, strict=True))
         self.spec = replace(
             spec, disks=tuple(disks), disk_mib=-(-found.body.root.size_bytes // MIB)
         )
@@ -64,14 +64,18 @@ class Return:
         self.warnings: tuple[str, ...] = ()
 
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
-        """:param stored: the image; None while it has not been read. :raises BlixardError:"""
+        """Return the restore command for the given state.
+
+        :param stored: the image, or None if it has not been read yet.
+        :raises BlixardError: if the VM cannot be restored.
+        """
         core, old = self._ctx.core, self._replaced(state)
         lost = old if self._fence else None
         fit = restores.fitted(
             state,
             self.spec,
             self._name,
-            # On another node it keeps the addresses that are valid there.
+            # On another node, the VM keeps only the addresses that are valid there.
             old=old if lost is None else addresses.arrived(state, replace(lost, node=core.node)),
             same=self.uuid == self.backup.uuid,
             discs=self._body.discs,
@@ -111,7 +115,7 @@ class Return:
         return c.ImportVm(
             image=image,
             vm=vm,
-            volumes=tuple(replace(one, uuid=uuid) for one, uuid in volumes),
+            volumes=tuple(replace(volume, uuid=uuid) for volume, uuid in volumes),
             platform=made.platform,
         )
 
@@ -144,39 +148,41 @@ class Return:
         return old.owner
 
     def _replaced(self, state: ClusterState) -> VmRecord | None:
-        """The VM whose place it takes. :raises BlixardError: where it has no place."""
-        there, was = state.vm(self._name), self._old
-        if was is None:
-            if there is not None:
-                being = "is being deleted" if there.deleting else "exists"
+        """Return the VM to replace, if any. :raises BlixardError: if a conflict prevents that."""
+        current, original = state.vm(self._name), self._old
+        if original is None:
+            if current is not None:
+                being = "is being deleted" if current.deleting else "exists"
                 message = f"VM {self._name} {being}: restore it under a new name, or replace it"
-                message += _if_host_is_dead(state, there)
+                message += _if_host_is_dead(state, current)
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
             if (twin := state.vms.get(self.uuid)) is not None:
-                who = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
-                message = f"{who} has that identity, and two cannot: replace it, or restore a copy"
+                owner = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
+                message = (
+                    f"{owner} has that identity, and two cannot: replace it, or restore a copy"
+                )
                 message += _if_host_is_dead(state, twin) if state.vm(twin.name) else ""
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="keep_identity")
             return None
-        if there is None or (there.uuid, there.owner) != (was.uuid, was.owner):
+        if current is None or (current.uuid, current.owner) != (original.uuid, original.owner):
             message = f"VM {self._name} was deleted, renamed or handed over meanwhile"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="replace")
         if self._fence is not None:
-            self._fence.check(state, there)
+            self._fence.check(state, current)
             restores.check_takeover(
                 state,
-                there,
+                current,
                 self._ctx.core.node,
                 backup_at_ms=self.backup.created_at_ms,
                 by_id=bool(self._request.backup),
             )
-            return there
-        if reason := rules.why_not_replaced(state, there):
+            return current
+        if reason := rules.why_not_replaced(state, current):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
-        if there.node != self._ctx.core.node:
-            message = f"VM {there.name} is on {there.node} now: ask again"
+        if current.node != self._ctx.core.node:
+            message = f"VM {current.name} is on {current.node} now: ask again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
-        return there
+        return current
 
     def _wish(self, spec: VmSpec, image: ImageRecord) -> Wish:
         spec = replace(spec, image=image.key)
@@ -185,7 +191,7 @@ class Return:
         running = self._request.power is Power.RUNNING
         return Wish(
             spec=spec,
-            # All of it: what is empty was so, and is not to get a default.
+            # Mark all fields as given, so that empty fields in the backup do not get defaults.
             given=frozenset(validate.SPEC) - {"name"},
             state=DesiredState.STARTED if running else DesiredState.STOPPED,
             on_node=self._ctx.core.node,
@@ -194,36 +200,38 @@ class Return:
         )
 
     def _image(self, state: ClusterState, stored: StoredImage | None) -> ImageRecord:
-        """Its record: the cluster's, or else a new one, under the old name where that is free."""
-        was, core = self._body.image, self._ctx.core
+        """Return the existing image record, or a new record under the original name if free."""
+        original, core = self._body.image, self._ctx.core
         own = ImageRecord(
-            name=was.name,
-            version=was.version,
-            sha256=was.sha256,
-            format=(stored or was).format,
-            size_bytes=(stored or was.content).size_bytes,
-            virtual_size_bytes=(stored or was).virtual_size_bytes,
-            metadata=was.metadata,
+            name=original.name,
+            version=original.version,
+            sha256=original.sha256,
+            format=(stored or original).format,
+            size_bytes=(stored or original.content).size_bytes,
+            virtual_size_bytes=(stored or original).virtual_size_bytes,
+            metadata=original.metadata,
             holders=(core.node,),
             tenant=stored_tenant(self._tenant),
         )
         validate.image_name(own.name, "backup")
         validate.image_version(own.version, "backup")
         checks_images.metadata(own.metadata)
-        there = state.images.get(own.key)
-        if there is None or there.sha256 != own.sha256:
-            there = state.image_by_content(own.sha256)
-        if there is not None:
-            named = replace(own, name=there.name, version=there.version)
-            return replace(named, metadata=there.metadata, tenant=UNSET)
-        for one in (own, replace(own, name=self._name, version=f"vm-{own.sha256[:12]}")):
-            if one.key not in core.machine.state.images:
-                return one
-        raise invalid("new_name", f"its image can be neither {own.key} nor {one.key}: name another")
+        existing = state.images.get(own.key)
+        if existing is None or existing.sha256 != own.sha256:
+            existing = state.image_by_content(own.sha256)
+        if existing is not None:
+            named = replace(own, name=existing.name, version=existing.version)
+            return replace(named, metadata=existing.metadata, tenant=UNSET)
+        for candidate in (own, replace(own, name=self._name, version=f"vm-{own.sha256[:12]}")):
+            if candidate.key not in core.machine.state.images:
+                return candidate
+        raise invalid(
+            "new_name", f"its image can be neither {own.key} nor {candidate.key}: name another"
+        )
 
 
 def _if_host_is_dead(state: ClusterState, vm: VmRecord) -> str:
-    """The end of a refusal: how to restore a VM of a silent node with its identity."""
+    """Return a hint on restoring a VM with its identity if its node is unreachable, else ''."""
     if not (silent := why_unknown(state, vm.node)):
         return ""
     return (

@@ -1,4 +1,4 @@
-"""The files of a VM that is restored: read from a store, and kept until a command names them."""
+"""Reads a restored VM's files from a backup store, and stages them until they are committed."""
 
 from __future__ import annotations
 
@@ -38,26 +38,26 @@ T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 _SURE = set(Code) - {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
-"""Failures of a proposal after which it is not carried out."""
+"""Errors after which a proposed command is certain not to be applied."""
 _under_way: set[str] = set()
 
 
 class Unpacking:
-    """What one backup holds, on its way to this node's disk. Its methods raise Damaged too."""
+    """Writes the content of a backup to this node's disk. Methods may also raise `Damaged`."""
 
     def __init__(self, core: Core, visit: Visit, body: Body, progress: Progress) -> None:
         self._core, self._visit, self._body, self._progress = core, visit, body, progress
         self._done_bytes = self._total_bytes = 0
 
     async def check(self, only: Sequence[Content] = ()) -> None:
-        """Refuse what can be told before gigabytes are written. :raises BlixardError:
+        """Raise for known damage or a lack of disk space, before gigabytes are written.
 
         :param only: the contents that will be written, if not all disks.
         """
         body = self._body
-        disks = only or [body.root, *(one.content for one in body.volumes)]
+        disks = only or [body.root, *(volume.content for volume in body.volumes)]
         self._total_bytes = await self._visit.run(
-            lambda store: sum(contents.data_bytes(store.pieces, one) for one in disks)
+            lambda store: sum(contents.data_bytes(store.pieces, content) for content in disks)
         )
         rest = [body.variables, body.tpm]
         if await self._core.images.get(body.image.sha256) is None:
@@ -65,7 +65,7 @@ class Unpacking:
         for content in rest:
             await self._visit.run(partial(_check_known_damage, content=content))
         free = await _local(partial(free_bytes, self._core.files.vms))
-        if self._total_bytes > free:  # guests stand still on a full disk
+        if self._total_bytes > free:  # running guests would pause on a full disk
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 f"its disks hold {format_mib(-(-self._total_bytes // MIB))}, and "
@@ -74,10 +74,10 @@ class Unpacking:
             )
 
     async def image(self) -> StoredImage:
-        """The image in this node's store, under all the rules for images."""
+        """Import the backup's image into this node's image store, unless it is already there."""
         image, images = self._body.image, self._core.images
-        if (here := await images.get(image.sha256)) is not None:
-            return here
+        if (stored := await images.get(image.sha256)) is not None:
+            return stored
         self._total_bytes += image.content.size_bytes
         upload = await images.begin(
             size=None, declared_format=image.format.value, expected_sha256=image.sha256
@@ -90,17 +90,17 @@ class Unpacking:
             return await upload.commit()
 
     async def disks(self, staging: Staging, volumes: Sequence[str], spec: VmSpec) -> None:
-        """Write all the rest.
+        """Write the root disk, the volumes, the UEFI variables and the TPM state.
 
-        :param volumes: the UUIDs that they get.
+        :param volumes: the UUIDs of the restored volumes.
         """
         body, disk = self._body, staging.files.disk
         await self._disk(disk, body.root, self._overlay(disk))
         for uuid, volume in zip(volumes, body.volumes, strict=True):
             await self.volume(staging, uuid, volume.content)
         variables, tpm = [
-            await self._visit.run(partial(_span, content=one, place=0))
-            for one in (body.variables, body.tpm)
+            await self._visit.run(partial(_span, content=content, place=0))
+            for content in (body.variables, body.tpm)
         ]
         if tpm_in(tpm) != tpm:
             raise Damaged("has a TPM's state that swtpm did not write")
@@ -131,7 +131,7 @@ class Unpacking:
     async def _disk(
         self, path: Path, content: Content, base: Overlay | None, *, prefilled: bool = False
     ) -> None:
-        """:param prefilled: the file holds the image's data, so zeros must be written too."""
+        """Write a disk. If `prefilled`, the file holds image data, so zeros are written too."""
         disks = self._core.checkpoints()
         async with disks.write_disk(str(path), content.size_bytes, base=base) as writer:
 
@@ -154,7 +154,7 @@ class Unpacking:
 
 
 class Stage:
-    """A `Staging` while its restore is under way."""
+    """The `Staging` directory of a restore in progress."""
 
     def __init__(self, core: Core, id_: str) -> None:
         self._core = core
@@ -162,7 +162,7 @@ class Stage:
         self.perhaps_named = False
 
     async def commit(self, propose: Callable[[], Awaitable[T]]) -> T:
-        """Have the files recorded. :raises BlixardError:"""
+        """Finish the staged files and propose their command. :raises BlixardError: if it fails."""
         await _local(self.staging.finish)
         self.perhaps_named = True
         try:
@@ -179,7 +179,7 @@ class Stage:
 
 @asynccontextmanager
 async def staged(core: Core, id_: str) -> AsyncIterator[Stage]:
-    """An empty directory, which goes with the block unless a command may have named it."""
+    """Provide an empty staging directory, removed on exit unless a command may refer to it."""
     stage = Stage(core, id_)
     _under_way.add(id_)
     try:
@@ -192,23 +192,23 @@ async def staged(core: Core, id_: str) -> AsyncIterator[Stage]:
 
 
 async def remove_leftovers(core: Core) -> None:
-    """Remove the files of restores that a crash has cut off, or whose command was lost."""
+    """Remove the files of restores that were interrupted by a crash or whose command was lost."""
     found = await _local(partial(stale, core.files.vms))
-    found = [one for one in found if one.id not in _under_way]
+    found = [staging for staging in found if staging.id not in _under_way]
     if not found:
         return
     await core.consensus.read_index()
     state = core.machine.state
     named = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
     volumes = {volume.uuid for volume in state.volumes.values()}
-    for one in found:
-        if one.id not in named:
-            await _local(partial(one.discard, volumes))
-            _log.info("removed the files of a restore that did not end", id=one.id)
+    for staging in found:
+        if staging.id not in named:
+            await _local(partial(staging.discard, volumes))
+            _log.info("removed the files of a restore that did not end", id=staging.id)
 
 
 async def keep_tidy(core: Core) -> None:
-    """`remove_leftovers`, now and from time to time."""
+    """Run `remove_leftovers` now and then periodically."""
     while True:
         try:
             await remove_leftovers(core)

@@ -1,4 +1,4 @@
-"""VolumeService."""
+"""Implements VolumeService, which creates, resizes, deletes and lists volumes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from blixard.state.cluster import ClusterState
 
 
 class _Memo(Value, frozen=True):
-    """What is kept with a result, to answer a repeated request alike."""
+    """The data stored with a result, so that a retry gets the same reply."""
 
     before: str
     after: str
@@ -26,10 +26,10 @@ class _Memo(Value, frozen=True):
 
 
 class VolumeService:
-    """Volumes; each method takes the call's context and a validated request."""
+    """The volume handlers. Each method takes the call's context and a validated request."""
 
     async def create_volume(self, ctx: Request, request: r.CreateVolumeRequest) -> r.VolumeReply:
-        """A new volume; ALREADY_EXISTS where the name is taken."""
+        """Create a volume. Fails with ALREADY_EXISTS if the name is taken."""
 
         def planned(state: ClusterState) -> VolumePlan:
             if (old := state.volumes.get(request.name)) is not None:
@@ -43,7 +43,7 @@ class VolumeService:
         return r.VolumeReply(volume=_seen(ctx.core, request.name))
 
     async def resize_volume(self, ctx: Request, request: r.ResizeVolumeRequest) -> r.VolumeReply:
-        """A larger volume."""
+        """Grow a volume."""
 
         def planned(state: ClusterState) -> VolumePlan:
             _existing(state, request.name)
@@ -53,7 +53,7 @@ class VolumeService:
         return r.VolumeReply(volume=_seen(ctx.core, request.name))
 
     async def delete_volume(self, ctx: Request, request: r.DeleteVolumeRequest) -> r.VolumeReply:
-        """Order a volume's removal with its data."""
+        """Request deletion of a volume and its data."""
 
         def planned(state: ClusterState) -> VolumePlan:
             _existing(state, request.name)
@@ -63,7 +63,7 @@ class VolumeService:
         return r.VolumeReply(volume=_seen(ctx.core, request.name))
 
     async def apply_volume(self, ctx: Request, request: r.ApplyVolumeRequest) -> r.ApplyVolumeReply:
-        """A volume as declared; a dry run decides and proposes nothing."""
+        """Bring a volume to the declared state. A dry run plans but proposes nothing."""
         core = ctx.core
 
         def planned(state: ClusterState) -> VolumePlan:
@@ -87,13 +87,13 @@ class VolumeService:
         return _applied(core, request.name, True, memo)
 
     async def get_volume(self, ctx: Request, request: r.GetVolumeRequest) -> r.VolumeReply:
-        """One volume, at once or when its node has done what was asked of it last."""
+        """Return a volume, optionally waiting until its node has applied the latest change."""
         await _settle(ctx.core, request.name, request.wait_seconds)
         _existing(ctx.core.state, request.name)
         return r.VolumeReply(volume=_seen(ctx.core, request.name))
 
     async def list_volumes(self, ctx: Request, request: r.ListVolumesRequest) -> r.ListVolumesReply:
-        """The volumes that match every filter, by name."""
+        """List the volumes that match every filter, sorted by name."""
         state = ctx.core.state
         holders = state.volume_holders()
         found = (views.volume(v, holders.get(v.name)) for v in state.volumes_sorted())
@@ -109,9 +109,9 @@ class VolumeService:
 
 
 async def _settle(core: Core, name: str, seconds: float) -> None:
-    """Wait until a volume is settled or gone.
+    """Wait until a volume has reached its desired state or is deleted.
 
-    :raises BlixardError: DEADLINE_EXCEEDED, saying how far it is.
+    :raises BlixardError: DEADLINE_EXCEEDED, with the volume's current state.
     """
     if _settled(core.state.volumes.get(name)) or not seconds:
         return
@@ -123,10 +123,10 @@ async def _settle(core: Core, name: str, seconds: float) -> None:
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
     except TimeoutError as error:
         volume = core.state.volumes.get(name)
-        said = f": {volume.report.message}" if volume and volume.report.message else ""
+        detail = f": {volume.report.message}" if volume and volume.report.message else ""
         state = volume.state.value if volume else "gone"
         raise BlixardError(
-            Code.DEADLINE_EXCEEDED, f"after {seconds:g} s volume {name} is still {state}{said}"
+            Code.DEADLINE_EXCEEDED, f"after {seconds:g} s volume {name} is still {state}{detail}"
         ) from error
 
 
@@ -142,7 +142,7 @@ def _existing(state: ClusterState, name: str) -> None:
 def _plan(
     ctx: Request, state: ClusterState, name: str, *, size_mib: int = 0, absent: bool = False
 ) -> VolumePlan:
-    """A new volume is on the node that the caller asked."""
+    """Plan a volume change. A new volume is placed on the node that the client called."""
     node = ctx.call.asked or ctx.core.node
     return plan_volume(state, name, size_mib=size_mib, absent=absent, node=node)
 

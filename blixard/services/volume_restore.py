@@ -1,4 +1,4 @@
-"""VmService/RestoreVmDisk: restore one disk of a backup into a new volume.
+"""Implements RestoreVmDisk, which restores one disk of a backup into a new volume.
 
 The VM is not touched, and need not exist. The volume's file is complete before the command that
 records the volume is proposed.
@@ -113,7 +113,7 @@ async def _commit(ctx: Request, record: VolumeRecord, backup: VmBackup) -> Outco
 
 
 def _for_owner(ctx: Request, request: r.RestoreVmDiskRequest, backup: VmBackup) -> Request:
-    """The context in which a new volume gets the requested tenant, or else the backup's."""
+    """Return a context in which a new volume gets the requested tenant, or else the backup's."""
     tenant, principal = request.tenant or backup.tenant, ctx.call.principal
     validate.tenant(tenant)
     if principal.tenants and tenant not in principal.tenants:
@@ -125,7 +125,7 @@ def _for_owner(ctx: Request, request: r.RestoreVmDiskRequest, backup: VmBackup) 
 
 
 def _content(body: Body, backup: VmBackup, disk: str) -> Content:
-    """The volume of that name in a backup, or the root disk for an empty name."""
+    """Return the content of a backup's volume by name, or of the root disk for an empty name."""
     if not disk:
         return body.root
     for volume in body.volumes:

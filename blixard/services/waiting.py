@@ -1,4 +1,4 @@
-"""WaitVm: wait on events until a VM meets its conditions, or say what was seen last."""
+"""Implements WaitVm, which watches for changes until a VM meets the given conditions."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ _W = WaitCondition
 
 
 def unmet(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
-    """The conditions, in words, that a VM does not meet; CONSOLE is judged elsewhere.
+    """Return the names of the conditions that a VM does not meet. CONSOLE is checked elsewhere.
 
-    :raises BlixardError: FAILED_PRECONDITION where waiting on is pointless: the VM has failed.
+    :raises BlixardError: FAILED_PRECONDITION if the VM has failed and waiting cannot succeed.
     """
     if record.settled and record.state is VmState.FAILED and _hopeless(record, conditions):
         raise BlixardError(
@@ -35,7 +35,7 @@ def unmet(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, .
 
 
 def _hopeless(record: VmRecord, conditions: Iterable[WaitCondition]) -> bool:
-    """Whether a failed VM can no longer come to the conditions by itself."""
+    """Return whether a failed VM cannot meet the conditions without intervention."""
     if record.deleting:
         return False
     wants_on = {_W.RUNNING, _W.ADDRESS, _W.CONSOLE, _W.DEFINED, _W.PAUSED, _W.AGENT} & set(
@@ -62,10 +62,10 @@ def _met(record: VmRecord, condition: WaitCondition) -> bool:
 
 
 async def wait_vm(core: Core, request: r.WaitVmRequest) -> r.WaitVmReply:
-    """Wait for all conditions at once.
+    """Wait until all conditions hold at the same time.
 
-    :raises BlixardError: DEADLINE_EXCEEDED after the timeout, saying what was still unmet;
-        NOT_FOUND where there is no such VM, or no longer, unless that is waited for.
+    :raises BlixardError: DEADLINE_EXCEEDED after the timeout, listing the unmet conditions;
+        NOT_FOUND if the VM does not exist or is deleted, unless the condition is ABSENT.
     """
     started = time.monotonic()
     waiter = _Waiter(core, request)
@@ -87,7 +87,7 @@ async def wait_vm(core: Core, request: r.WaitVmRequest) -> r.WaitVmReply:
 
 
 class _Waiter:
-    """One WaitVm call: the VM it began with, and what was seen last."""
+    """The state of one WaitVm call: the VM being waited for, and the latest observation."""
 
     def __init__(self, core: Core, request: r.WaitVmRequest) -> None:
         self._core = core
@@ -102,7 +102,7 @@ class _Waiter:
         self.line = ""
 
     async def run(self) -> None:
-        """Look after each change until all conditions are met."""
+        """Check after each change until all conditions are met."""
         watched = self._core.vm_directory(self._uuid) if self._text else None
         async with aclosing(_changes(self._core, watched)) as changes:
             async for _ in changes:
@@ -110,8 +110,8 @@ class _Waiter:
                     return
 
     async def look(self) -> bool:
-        """Whether all conditions are met now. :raises BlixardError: where they never will be."""
-        # By its UUID: a new VM of the same name is another one.
+        """Return whether all conditions are met. :raises BlixardError: if they never will be."""
+        # Look up by UUID, because a new VM with the same name is a different VM.
         self.record = self._core.state.vms.get(self._uuid)
         if self.record is None:
             if set(self._conditions) == {_W.ABSENT}:
@@ -125,7 +125,7 @@ class _Waiter:
         return not self._unmet
 
     def _check_answers(self, record: VmRecord) -> None:
-        """:raises BlixardError: where nobody can tell, nor act on what was ordered."""
+        """Raise if the VM's node is unreachable, so that it can neither act nor report."""
         if not (why := why_unknown(self._core.state, record.node)):
             return
         if set(self._conditions) == {_W.DEFINED} and _met(record, _W.DEFINED):
@@ -141,7 +141,7 @@ class _Waiter:
             message = f"VM {record.name} moved to {record.node}, with its log: ask again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
         if record.power is Power.RUNNING and not record.settled:
-            return False  # what the log holds is of an earlier boot
+            return False  # the log still holds the output of an earlier boot
         log = self._core.console_log(record.uuid)
         offset = record.report.console_offset
         boot = (offset, await asyncio.to_thread(boot_inode, log, offset))
@@ -153,12 +153,12 @@ class _Waiter:
         return bool(self.line)
 
     async def close(self) -> None:
-        """Give back the log."""
+        """Close the console log."""
         if self._search is not None:
             await asyncio.to_thread(self._search.close)
 
     def unmet_after(self, seconds: float) -> str:
-        """What to say after the timeout."""
+        """Return the error message for a timeout."""
         assert self.record is not None
         message = self.record.report.message
         return (
@@ -168,7 +168,7 @@ class _Waiter:
 
 
 async def _changes(core: Core, directory: Path | None) -> AsyncGenerator[None, None]:
-    """An item now, and one after each change of the state or of the files in a directory."""
+    """Yield immediately, and then after each change to the state or to a file in `directory`."""
     wake = asyncio.Event()
     failures: list[BaseException] = []
 
@@ -184,14 +184,14 @@ async def _changes(core: Core, directory: Path | None) -> AsyncGenerator[None, N
     async def on_file(path: Path) -> None:
         async with AsyncExitStack() as stack:
             watch = await enter_watch(stack, path)
-            wake.set()  # what was written before the watch began
+            wake.set()  # catch up on writes from before the watch began
             while watch is not None and await watch.changed():
                 wake.set()
 
     tasks = [spawn(on_state(), name="wait: state", on_failure=failed)]
     try:
         while not failures:
-            # The directory appears when the node defines the VM: another change of the state.
+            # The directory appears when the node defines the VM, which also changes the state.
             if directory is not None and await asyncio.to_thread(directory.is_dir):
                 watcher = on_file(directory)
                 tasks.append(spawn(watcher, name="wait: console", on_failure=failed))

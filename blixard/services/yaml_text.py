@@ -1,8 +1,8 @@
-"""The YAML texts that diffs are made of, written as PyYAML writes them and fifty times faster.
+"""Writes the YAML texts for diffs, with the same output as PyYAML but about fifty times faster.
 
-Every ApplyVm and every dry run makes such texts, and PyYAML's emitter, which is in pure Python,
-took most of the daemon's time for a call. Documents of plain values, which nearly all are, are
-written here; PyYAML writes the others whole.
+Every ApplyVm call and every dry run produces such texts, and PyYAML's pure-Python emitter would
+dominate the time for a call. This module writes documents that contain only plain values, which
+nearly all do. Any other document is passed to PyYAML.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from typing import Any
 
 import yaml
 
-# What can neither end a plain scalar nor be folded, and is no indicator at a scalar's start.
+# Matches scalars that start with no indicator, and contain nothing that could end or fold them.
 _PLAIN = re.compile(r"[A-Za-z0-9/]([A-Za-z0-9/._:@+-]*[A-Za-z0-9/._@+-])?")
-# An empty key, and one of about 128 characters, gets the mark "? ".
+# PyYAML prefixes "? " to an empty key and to a key of about 128 characters or more.
 _KEY_CHARACTERS = 100
-# By first character: what YAML 1.1 would read as something else than a text.
+# By first character, the patterns that YAML 1.1 would read as a type other than string.
 _READ_OTHERWISE: Mapping[str, list[tuple[str, Any]]] = yaml.SafeDumper.yaml_implicit_resolvers
 
 
 class _NotPlain(Exception):
-    """A value that is left to PyYAML."""
+    """Raised for a value that PyYAML has to write."""
 
 
 def dump(value: Mapping[str, object]) -> str:
-    """YAML in block style and the given order."""
+    """Return the mapping as block-style YAML, preserving its order."""
     if not value:
         return "{}\n"
     lines: list[str] = []
@@ -58,7 +58,7 @@ def _sequence(items: list[object], indent: str, lines: list[str]) -> None:
         if isinstance(item, dict) and item:
             first = len(lines)
             _mapping(item, indent + "  ", lines)
-            # The first key stands behind the dash, in place of the indentation.
+            # The first key follows the dash, which replaces its indentation.
             lines[first] = f"{indent}- {lines[first][len(indent) + 2 :]}"
         elif isinstance(item, list) and item:
             raise _NotPlain
