@@ -1,4 +1,7 @@
-"""What a backend tells and gives of domains that are not its own. It changes nothing of them."""
+"""Defines the backend calls that inspect and export foreign domains for adoption.
+
+A foreign domain is a domain that this backend does not manage. Only `discard_foreign` changes one.
+"""
 
 from __future__ import annotations
 
@@ -11,39 +14,41 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
 
 Left = Callable[[str, str], bool]
-"""Whether a domain of a backend is left over, by its UUID and the directory that it was given: the
-VM that it was made for is gone. It then counts as foreign."""
+"""Returns whether a Blixard domain is orphaned, given its UUID and its directory.
+
+A domain is orphaned when its VM no longer exists. An orphaned domain counts as foreign.
+"""
 
 
 def nothing_left(uuid: str, directory: str) -> bool:
-    """For who knows of no VM that went."""
+    """Treat no domain as orphaned; the default for callers that know of no deleted VM."""
     return False
 
 
 class Adopting(Protocol):
-    """A part of `Backend`; its statements on errors hold here too."""
+    """The adoption part of `Backend`, whose rules on errors apply here too."""
 
     async def foreign(self, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
-        """The domains of this host that are not ours, by name, and why each cannot be adopted."""
+        """Return the host's foreign domains, sorted by name, with any obstacle to adoption."""
         ...
 
     async def discard_foreign(self, name: str, left: Left) -> None:
-        """Remove a domain that is left over, with its directory. As `undefine`, but by its name.
+        """Remove an orphaned domain and its directory, like `undefine` but by name.
 
-        Raises NOT_FOUND for one that is not there, FAILED_PRECONDITION for one that is on, or that
-        is not left over: somebody else has made it.
+        Raises NOT_FOUND if the domain does not exist. Raises FAILED_PRECONDITION if the domain is
+        active, or was created outside Blixard and so is not orphaned.
         """
         ...
 
     async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
-        """A foreign domain that can be adopted now, with the sizes of its disks.
+        """Describe a foreign domain that can be adopted now, including its disk sizes.
 
         Raises NOT_FOUND and FAILED_PRECONDITION as export_foreign.
         """
         ...
 
     async def tpm_of(self, uuid: str) -> bytes:
-        """What the TPM of a domain that is off keeps, whoever's it is; empty where it has none."""
+        """Return the TPM state of any stopped domain, foreign or not; empty without a TPM."""
         ...
 
     async def export_foreign(
@@ -55,18 +60,21 @@ class Adopting(Protocol):
         *,
         disk: int = 0,
     ) -> ImageFormat | None:
-        """Write a whole disk of a foreign domain to an empty file; as Backend.export_disk.
+        """Write a complete disk of a foreign domain to an empty file, like Backend.export_disk.
 
-        `disk` is its place among the domain's; any but the first is written as qcow2.
+        `disk` is the index among the domain's disks. Every disk but the first is written as qcow2.
 
-        Raises NOT_FOUND for a domain that is not there, or is ours; FAILED_PRECONDITION with the
-        problem of one that cannot be adopted; CONFLICT if its disk was written meanwhile.
+        Raises NOT_FOUND if the domain does not exist or is not foreign, FAILED_PRECONDITION with
+        the reason if it cannot be adopted, and CONFLICT if the disk changed during the export.
         """
         ...
 
 
 def discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
-    """The domain of that name. :raises BlixardError: as Adopting.discard_foreign."""
+    """Return the named domain.
+
+    :raises BlixardError: as Adopting.discard_foreign.
+    """
     for domain in domains:
         if domain.name == name:
             if not domain.left_over:
@@ -77,7 +85,10 @@ def discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
 
 
 def adoptable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
-    """The domain of that name. :raises BlixardError: as Adopting.export_foreign."""
+    """Return the named domain.
+
+    :raises BlixardError: as Adopting.export_foreign.
+    """
     for domain in domains:
         if domain.name == name:
             if domain.problem:

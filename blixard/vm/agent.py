@@ -1,7 +1,7 @@
-"""The contract for work inside a guest: running commands and moving files.
+"""Defines the backend calls that run commands and copy files inside a guest.
 
-It takes an agent in the guest that answers for it. Nothing an agent says is trusted: a guest may
-be broken or hostile, and must not be able to hold up or fill up anything but its own call.
+These calls need a guest agent. Its replies are untrusted: a broken or hostile guest must not be
+able to block or exhaust anything except its own call.
 """
 
 from __future__ import annotations
@@ -16,23 +16,25 @@ from blixard.model.errors import BlixardError, invalid
 MIB = 1 << 20
 
 STDIN_BYTES_MAX = MIB
-"""Longest input of a command; it comes with the request."""
+"""Maximum size of a command's input, which is sent as part of the request."""
 
 ARGUMENTS_BYTES_MAX = 64 * 1024
-"""Longest argument list with its environment: the agent's protocol has it in one message."""
+"""Maximum size of the arguments plus environment, which the agent receives in one message."""
 
 OUTPUT_BYTES_MAX = 64 * MIB
-"""Longest standard output, and longest standard error, of a command: it lies in the guest until
-it is read, and must not fill its disk."""
+"""Maximum size of a command's standard output, and separately of its standard error.
+
+The output is stored in the guest until it is read, and must not fill the guest's disk.
+"""
 
 
 class GuestCommand(msgspec.Struct, frozen=True, kw_only=True):
-    """What to run, as the agent's user, which is root.
+    """A command to run as the guest agent's user, which is root.
 
-    :param argv: the program, looked up in PATH, and its arguments; no shell reads them.
-    :param stdin: its standard input; empty: /dev/null.
-    :param environment: added to PATH and HOME, which it may replace.
-    :param timeout_seconds: after which it is killed.
+    :param argv: the program, looked up in PATH, and its arguments; no shell interprets them.
+    :param stdin: the standard input; empty means /dev/null.
+    :param environment: variables added to PATH and HOME, which they may override.
+    :param timeout_seconds: the time after which the command is killed.
     """
 
     argv: tuple[str, ...]
@@ -49,11 +51,11 @@ class GuestOutput(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GuestExit(msgspec.Struct, frozen=True, kw_only=True):
-    """How a command ended.
+    """The exit status of a command.
 
-    :param exit_code: its exit status; 0 where a signal ended it.
-    :param signal: the number of the signal that ended it, or 0.
-    :param truncated: it was killed because it printed more than is taken.
+    :param exit_code: the exit code; 0 if a signal ended the command.
+    :param signal: the number of the signal that ended the command, or 0.
+    :param truncated: the command was killed because its output exceeded the limit.
     """
 
     exit_code: int = 0
@@ -65,7 +67,7 @@ class GuestFile(msgspec.Struct, frozen=True, kw_only=True):
     """A regular file in a guest.
 
     :param mode: permission bits.
-    :param sha256: of the content (hex); empty where it was not read yet.
+    :param sha256: hex digest of the content; empty if the content has not been read yet.
     :param verified: the guest computed the same hash from its own file.
     """
 
@@ -76,63 +78,65 @@ class GuestFile(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def no_directory(path: str, name: str) -> BlixardError:
-    """The refusal of a path in VM `name` at which there is something else."""
+    """Return the error for a path in VM `name` that exists but is not a directory."""
     return invalid("directory", f"{path} in VM {name} is not a directory")
 
 
 class GuestAgents(Protocol):
-    """What an agent in a guest makes possible; a part of ``Backend``.
+    """The part of ``Backend`` that uses the guest agent.
 
-    None of it is ever repeated by a backend. Every method raises BlixardError: NOT_FOUND for an
-    unknown uuid; FAILED_PRECONDITION where the guest is off or paused, no agent is connected, or
-    the agent refuses; UNAVAILABLE where it does not answer in time, after which the outcome is
-    unknown; RESOURCE_EXHAUSTED where too much of this goes on already.
+    A backend never retries these calls. Every method raises BlixardError: NOT_FOUND for an unknown
+    uuid; FAILED_PRECONDITION if the guest is off or paused, no agent is connected, or the agent
+    rejects the command; UNAVAILABLE if the agent times out, in which case the outcome is unknown;
+    RESOURCE_EXHAUSTED if too many agent calls are in progress.
 
-    Closing a generator early, or cancelling, undoes what can be undone: the command is killed,
-    the unfinished file is removed.
+    Closing a generator early or cancelling a call cleans up as far as possible: the command is
+    killed and the incomplete file is removed.
     """
 
     def run_in_guest(
         self, uuid: str, command: GuestCommand
     ) -> AsyncGenerator[GuestOutput | GuestExit, None]:
-        """Run a command: its output as it comes, then how it ended, once.
+        """Run a command. Yield its output as it arrives, then its exit status once.
 
-        Raises NOT_FOUND, field ``command``, where the guest has no such program, and
-        DEADLINE_EXCEEDED after the timeout, when it was killed.
+        Raises NOT_FOUND with field ``command`` if the guest has no such program, and
+        DEADLINE_EXCEEDED if the command was killed at its timeout.
         """
         ...
 
     async def write_to_guest(
         self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]
     ) -> GuestFile:
-        """Put a file into the guest, whole under its name or not at all.
+        """Write a file in the guest atomically, replacing any existing file.
 
-        A file that is there is replaced. Raises FAILED_PRECONDITION, field ``path``, where the
-        guest cannot write there, and what ``body`` raises.
+        Raises FAILED_PRECONDITION with field ``path`` if the guest cannot write to the path.
+        Exceptions from ``body`` propagate.
         """
         ...
 
     def read_from_guest(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-        """A regular file of the guest: what it is, its bytes, and what it was with its hash.
+        """Read a regular file: yield its metadata, its bytes, then the metadata with the hash.
 
-        What is appended meanwhile is left out. Raises NOT_FOUND, field ``path``, where there is
-        none; FAILED_PRECONDITION where it is no regular file, or its content changed meanwhile.
+        Data appended during the read is omitted. Raises NOT_FOUND with field ``path`` if the file
+        does not exist, and FAILED_PRECONDITION if it is not a regular file or its content changed.
         """
         ...
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
-        """Unpack a tar archive in a directory of the guest, once all of it is there; the archive.
+        """Upload a complete tar archive, unpack it in the guest, and return its metadata.
 
-        The directory is made where it is missing. Files that are there are replaced, others stay.
-        Raises, with field ``directory``: INVALID_ARGUMENT where something else is at the path;
-        FAILED_PRECONDITION where it cannot be done, or a directory would replace something else or
-        the reverse, and then nothing is changed. And what ``body`` raises.
+        A missing directory is created. Files in the archive replace existing files; others stay.
+
+        Raises with field ``directory``: INVALID_ARGUMENT if the path is not a directory;
+        FAILED_PRECONDITION if unpacking is impossible, or if a directory would replace a
+        non-directory or the reverse, in which case nothing is changed. Exceptions from ``body``
+        propagate.
         """
         ...
 
     def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-        """As read_from_guest, of a tar archive of a directory. Its names are the guest's word.
+        """Read a directory as a tar archive, like read_from_guest. Member names are untrusted.
 
-        Raises, with field ``directory``: NOT_FOUND, and INVALID_ARGUMENT where it is none.
+        Raises with field ``directory``: NOT_FOUND, or INVALID_ARGUMENT for a non-directory.
         """
         ...

@@ -1,4 +1,4 @@
-"""The addresses that a guest's agent tells, believed only as far as they are addresses. Pure."""
+"""Validates and filters the IP addresses that a guest agent reports. No I/O."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 ADDRESSES_MAX = 32
-"""How many of a guest's addresses are kept: each change of them is replicated."""
+"""Maximum number of addresses kept per guest, because every change is replicated."""
 
 _CONSIDERED_MAX = 4096
 _CHARACTERS_MAX = 45  # an IPv6 address with an IPv4 tail, written out
 
 
 def told_addresses(texts: Iterable[object]) -> tuple[str, ...]:
-    """The addresses among `texts` in canonical form, IPv4 first, none twice.
+    """Return the valid addresses in `texts` in canonical form, IPv4 first, without duplicates.
 
-    Left out are those that no other host could use: loopback, link-local, multicast and
-    unspecified ones, and site-local IPv6 (RFC 3879 retired it; QEMU's user network still hands
-    it out). What is no address is dropped in silence: a guest may say what it likes.
+    Addresses that no other host could use are omitted: loopback, link-local, multicast, unspecified
+    and site-local IPv6 (deprecated by RFC 3879, but still assigned by QEMU's user network). Invalid
+    values are dropped silently, because a guest can report anything.
     """
     found: dict[IPv4Address | IPv6Address, None] = {}
     for at, text in enumerate(texts):
@@ -26,12 +26,13 @@ def told_addresses(texts: Iterable[object]) -> tuple[str, ...]:
         address = _address(text)
         if address is not None:
             found[address] = None
-    ordered = sorted(found, key=lambda address: address.version)  # stable: the guest's order
+    # A stable sort keeps the guest's order.
+    ordered = sorted(found, key=lambda address: address.version)
     return tuple(str(address) for address in ordered[:ADDRESSES_MAX])
 
 
 def _address(text: object) -> IPv4Address | IPv6Address | None:
-    # A zone (fe80::1%eth0) belongs to link-local addresses alone.
+    # Only link-local addresses have a zone (fe80::1%eth0).
     if not isinstance(text, str) or len(text) > _CHARACTERS_MAX or "%" in text:
         return None
     try:

@@ -1,8 +1,8 @@
-"""The contract between a node and whatever runs its guests.
+"""Defines the interface between a node and the hypervisor that runs its guests.
 
-Values are frozen and say everything a backend needs: a backend never asks another layer.
-Every backend passes the suite in ``tests/vm/test_backend_contract.py``; what it promises
-beyond a method's own docstring is stated once, on :class:`Backend`.
+The value types are immutable and contain everything a backend needs, so a backend never queries
+another layer. Every backend passes ``tests/vm/test_backend_contract.py``. Guarantees that apply to
+all methods are documented on :class:`Backend`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from blixard.vm.snapshots import SnapshotBackend
 from blixard.vm.volumes import Volumes
 
 Proceed = Callable[[int, int], Awaitable[bool]]
-"""Told the bytes done and the bytes in all of a long work; False ends it, and undoes it."""
+"""Progress callback, given the bytes done and the total. False cancels and undoes the work."""
 
 
 class DomainState(StrEnum):
@@ -38,29 +38,29 @@ class DomainState(StrEnum):
     PAUSED = "paused"  # vCPUs halted, memory kept: by request, or by a disk error
     STOPPING = "stopping"  # the guest has powered off, its process is going away
     STOPPED = "stopped"
-    FAILED = "failed"  # off, and not because the guest or an operator wanted it
+    FAILED = "failed"  # off, although neither the guest nor an operator requested it
     UNKNOWN = "unknown"
 
 
 ON = (DomainState.RUNNING, DomainState.PAUSED, DomainState.STOPPING)
-"""States in which a guest has a process."""
+"""States in which a domain is active, which means that its QEMU process exists."""
 
 
 class Accelerator(StrEnum):
-    """What executes guest instructions."""
+    """The accelerator that executes guest instructions."""
 
     KVM = "kvm"
     TCG = "tcg"
 
 
 class Nic(msgspec.Struct, frozen=True, kw_only=True):
-    """One network card.
+    """A network interface card (NIC).
 
     :param mac: unicast MAC address, lower-case, colon-separated.
-    :param network: a name of :class:`blixard.vm.network_table.NetworkTable`; ``user`` is QEMU's
-        user-mode network, in which the guest reaches out and nothing reaches in.
-    :param address: on ``nat``, the one that DHCP gives to the guest; '' leaves it to that. One
-        that is not for guests there counts as ''.
+    :param network: a name in :class:`blixard.vm.network_table.NetworkTable`. ``user`` is QEMU's
+        user-mode network, which allows only outbound connections.
+    :param address: on ``nat``, the address that DHCP reserves for the guest; '' for a dynamic
+        address. An address outside the network's guest range is treated as ''.
     """
 
     mac: str
@@ -70,13 +70,13 @@ class Nic(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
-    """The root disk: a qcow2 file holding what differs from a read-only base image.
+    """The root disk: a qcow2 file that stores the differences from a read-only base image.
 
     :param path: absolute path of the overlay, inside the domain's directory.
-    :param base_path: absolute path of the base image; never written.
-    :param base_format: ``raw`` or ``qcow2``; stated, never probed from the content.
-    :param size_bytes: virtual size; at least the base's, a multiple of 512.
-    :param must_exist: where the file is missing, defining fails with CONFLICT and makes no new one.
+    :param base_path: absolute path of the base image, which is never written.
+    :param base_format: ``raw`` or ``qcow2``; never probed from the content.
+    :param size_bytes: virtual size; a multiple of 512 and at least the size of the base.
+    :param must_exist: if the file is missing, define() fails with CONFLICT instead of creating it.
     """
 
     path: str
@@ -87,13 +87,13 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
-    """A cloud-init NoCloud data source, handed to the guest as an ISO 9660 disk.
+    """A cloud-init NoCloud data source, attached to the guest as an ISO 9660 disk.
 
     :param path: absolute path of the ISO, inside the domain's directory.
     :param hostname: ``local-hostname`` of the meta-data.
-    :param instance_id: a new one makes cloud-init treat the next boot as a first boot.
-    :param user_data: text of ``user-data``; may hold secrets.
-    :param network_config: text of ``network-config``; empty leaves the file out.
+    :param instance_id: a new ID makes cloud-init treat the next boot as a first boot.
+    :param user_data: text of ``user-data``; may contain secrets.
+    :param network_config: text of ``network-config``; if empty, the file is omitted.
     """
 
     path: str
@@ -104,10 +104,10 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume as a further disk, writable unless said otherwise.
+    """A volume attached as an additional disk, writable by default.
 
-    :param name: the volume's; the guest sees its first 20 characters as the disk's serial.
-    :param path: absolute path of its file, outside the domain's directory.
+    :param name: the volume's name. The guest sees the first 20 characters as the disk's serial.
+    :param path: absolute path of the volume's file, outside the domain's directory.
     """
 
     name: str
@@ -116,17 +116,17 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Cdrom(msgspec.Struct, frozen=True, kw_only=True):
-    """A disc: the absolute path of a raw image, which is never written."""
+    """CD-ROM media: the absolute path of a raw image, which is never written."""
 
     path: str
 
 
 class GuestPlatform(msgspec.Struct, frozen=True, kw_only=True):
-    """What a guest sees wherever it runs: a machine type with its version, and a CPU.
+    """The CPU baseline that a guest sees on every host: a versioned machine type and a CPU.
 
-    :param number: the platform's, which :class:`Observation` returns.
-    :param cpu: None for the host's own.
-    :param nic_boot_roms: whether network cards have a boot ROM.
+    :param number: the baseline's number, which :class:`Observation` reports.
+    :param cpu: None to use the host's CPU.
+    :param nic_boot_roms: whether NICs have a boot ROM.
     """
 
     number: int
@@ -138,16 +138,16 @@ class GuestPlatform(msgspec.Struct, frozen=True, kw_only=True):
 class Domain(msgspec.Struct, frozen=True, kw_only=True):
     """Everything needed to run one VM on this host.
 
-    :param uuid: canonical lower-case UUID; the key of every other call.
-    :param directory: absolute path holding the overlay, the seed, the console log and the
-        firmware's variables, and nothing that must outlive the domain: undefine removes it whole.
-    :param revision: the spec revision this was made from; :class:`Observation` returns it.
-    :param max_vcpus: how many CPUs update() can bring it to; 0 where it has what it has.
-    :param max_memory_mib: the same for its memory.
-    :param disks: in the order in which the guest gets them.
-    :param cdrom: the disc in the CD-ROM drive, which every domain has; None: no disc.
-    :param platform: None for the host's CPU and its newest machine type.
-    :param drivers: the disc in a second drive, which only a domain with such a disc has.
+    :param uuid: canonical lower-case UUID, which identifies the domain in all other calls.
+    :param directory: absolute path that holds the overlay, seed, console log and firmware
+        variables. undefine() removes the directory, so nothing in it may outlive the domain.
+    :param revision: the spec revision this definition came from; :class:`Observation` reports it.
+    :param max_vcpus: the most vCPUs that update() can hot-plug up to; 0 disables hot-plug.
+    :param max_memory_mib: the same limit for memory.
+    :param disks: volumes, in the order in which the guest sees them.
+    :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.
+    :param platform: None for the host's CPU and newest machine type.
+    :param drivers: the media in a second CD-ROM drive, which exists only if this is set.
     """
 
     uuid: str
@@ -176,33 +176,31 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
-    """What one look at a domain found.
+    """The observed state of a domain at one moment.
 
-    :param reason: why it is in that state, for a person; empty when there is nothing to say.
-    :param revision: the revision of the persistent definition, which a running guest takes up
-        at its next boot.
-    :param running_revision: the revision that the running guest has as far as it can change
-        while it runs: that of its boot, or of the last update() since; None while it is off.
-    :param boot_revision: the revision that the running guest was started from; None while it is
-        off, or where nobody knows.
-    :param changed: what of the persistent definition somebody else has changed since define(),
-        in words: ``memory``, ``vcpus``, ``disks``, ``cards``.
-    :param addresses: the guest's own IP addresses; empty while it is off.
-    :param pid: identity of the current boot: differs after every start, None while off.
-    :param disk_bytes: virtual size of the root disk; None if it cannot be told.
-    :param agent_connected: an agent in the guest has opened its channel; it may hang all the
-        same. ``addresses`` are what it told last, where it told any.
-    :param macs: of its cards, those of the definition and those of the running guest.
-    :param vcpus: how many CPUs the running guest has; None while it is off.
-    :param memory_mib: memory that the running guest really has: a guest that is given another
-        size takes its time, and one without a balloon driver never follows. None while it is off.
-    :param max_memory_mib: the limit that it was started with; None while it is off.
-    :param reverting: the order that revert_note() left at the definition; 0 without one.
-    :param saved: it is off, and its next start goes on with a memory that somebody saved.
-    :param keeps_name: it is off, and the hypervisor gives it no other name as things are.
-    :param machine: the running guest's machine type; '' while it is off.
-    :param platform: the number of the platform that it was started with; 0 for none.
-    :param leased: what DHCP has given to cards of the running guest on ``nat``, by MAC.
+    :param reason: human-readable reason for the state; may be empty.
+    :param revision: the revision of the persistent definition, which applies at the next boot.
+    :param running_revision: the revision of the running guest's hot-pluggable settings, from its
+        boot or the last update(); None while off.
+    :param boot_revision: the revision that the running guest booted from; None if off or unknown.
+    :param changed: the parts of the persistent definition that have drifted since define():
+        ``memory``, ``vcpus``, ``disks``, ``cards``.
+    :param addresses: the guest's IP addresses; empty while off.
+    :param pid: identifies the current boot and differs after every start; None while off.
+    :param disk_bytes: virtual size of the root disk; None if unknown.
+    :param agent_connected: a guest agent has opened its channel, although it may still be
+        unresponsive. ``addresses`` holds the agent's last report, if there is one.
+    :param macs: the MAC addresses in the persistent definition and in the running guest.
+    :param vcpus: the running guest's vCPU count; None while off.
+    :param memory_mib: the running guest's actual memory; None while off. A resize takes time, and
+        never takes effect in a guest without a balloon driver.
+    :param max_memory_mib: the memory limit that the guest booted with; None while off.
+    :param reverting: the request number that revert_note() stored in the definition, or 0.
+    :param saved: the domain is off, and its next start restores saved memory (managed save).
+    :param keeps_name: the domain is off, but the hypervisor currently cannot rename it.
+    :param machine: the running guest's machine type; '' while off.
+    :param platform: the number of the CPU baseline that the guest booted with; 0 for none.
+    :param leased: the running guest's DHCP leases on ``nat``, by MAC address.
     :param other_accelerator: the persistent definition is not for the backend's accelerator.
     """
 
@@ -232,10 +230,10 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
-    """Look again: at one domain, or at all of them when ``resync`` is set (uuid is then "").
+    """A prompt to observe one domain again, or all domains if ``resync`` is set (uuid is "").
 
-    Level-triggered: several changes may arrive as one event, and the state to act on is the
-    one :meth:`Backend.observe` returns, not one the event carries.
+    Events are level-triggered and carry no state. Several changes may produce one event, so act on
+    the result of :meth:`Backend.observe`.
     """
 
     uuid: str
@@ -243,14 +241,13 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What the host offers: logical CPUs, physical memory in MiB, and who runs the guests.
+    """The host's logical CPUs, physical memory in MiB, and hypervisor.
 
-    :param offer: the machine types and the CPU that guests can have; None where the hypervisor
-        does not tell.
-
-    :param nat_subnet: the IPv4 network behind ``nat``: that of guests that are on it already, or
-        the one that is made for the next.
-    :param mtus: the largest packet in bytes of each configured network whose bridge is there.
+    :param offer: the machine types and CPU available to guests; None if the hypervisor does not
+        report them.
+    :param nat_subnet: the IPv4 subnet of ``nat``: the subnet that guests already use, or else the
+        subnet that will be created for the next guest.
+    :param mtus: the MTU in bytes of each configured network whose bridge exists.
     """
 
     cpus: int
@@ -264,25 +261,25 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConsoleStream(Protocol):
-    """An open serial console. Reading and writing may go on side by side; close it at the end.
+    """An open serial console. Reads and writes may run concurrently. The caller closes it.
 
-    A reader that is slow does not hold the guest up: what it could not take is left out, with a
-    line that says so. The console's log gets everything, whoever reads here.
+    A slow reader does not block the guest: excess output is replaced by a line that reports the
+    gap. The console log always receives all output.
     """
 
     async def read(self) -> bytes:
-        """What the guest prints next; b'' when the guest is off or the console is closed."""
+        """Return the guest's next output; b'' once the guest is off or the console is closed."""
         ...
 
     async def write(self, data: bytes) -> None:
-        """Type. Returns when there is room for more.
+        """Send input to the guest. Return when the stream can accept more.
 
-        Raises FAILED_PRECONDITION where the console has ended, UNAVAILABLE where nobody answers.
+        Raises FAILED_PRECONDITION if the console has ended, and UNAVAILABLE on a timeout.
         """
         ...
 
     async def close(self) -> None:
-        """Hang up; the guest does not notice. Ends :meth:`read`. Harmless when repeated."""
+        """Disconnect without affecting the guest, and end :meth:`read`. Idempotent."""
         ...
 
 
@@ -291,13 +288,13 @@ class Backend(
 ):
     """Runs guests on one host.
 
-    Each call may be repeated, calls for one domain are carried out one after the other, and a
-    call whose caller is cancelled still reaches its end, so that nothing is left half-made.
-    Only domains this backend defined are reported or touched.
+    Every call is idempotent. Calls for one domain are serialized. A call runs to completion even if
+    its caller is cancelled, so that no partial state remains. The backend reports and changes only
+    the domains that it defined.
 
-    Every method raises BlixardError: UNAVAILABLE when the hypervisor does not answer (after
-    which the outcome is unknown), NOT_FOUND for an unknown uuid where the method needs the
-    domain, INVALID_ARGUMENT for a value no backend accepts.
+    Every method raises BlixardError: UNAVAILABLE if the hypervisor does not respond (the outcome is
+    then unknown), NOT_FOUND for an unknown uuid if the method needs the domain, and
+    INVALID_ARGUMENT for a value that no backend accepts.
     """
 
     @property
@@ -306,7 +303,7 @@ class Backend(
         ...
 
     async def open(self) -> None:
-        """Connect. Raises UNAVAILABLE if that fails now; open() may then be called again."""
+        """Connect to the hypervisor. Raises UNAVAILABLE on failure; the call may be retried."""
         ...
 
     async def close(self) -> None:
@@ -314,150 +311,154 @@ class Backend(
         ...
 
     async def facts(self) -> HostFacts:
-        """What this host offers."""
+        """Return the host's resources and capabilities."""
         ...
 
     async def define(self, domain: Domain) -> None:
-        """Make the directory, overlay and seed where missing, and the persistent definition.
+        """Write the persistent definition, and create any missing directory, overlay and seed.
 
-        A changed definition of a running guest applies at its next boot. An existing overlay
-        is kept as it is; grow_disk() makes one longer that is too short. A domain that is there
-        keeps its name, which rename() changes. A first define that fails leaves nothing behind,
-        except with UNAVAILABLE: the outcome is then unknown, and define() or undefine()
-        finishes it.
+        A running guest picks up a changed definition at its next boot. An existing overlay is left
+        unchanged; use grow_disk() to enlarge it. An existing domain keeps its name; use rename() to
+        change it. A failed first define leaves nothing behind, except after UNAVAILABLE: the
+        outcome is then unknown, and define() or undefine() resolves it.
 
-        Raises ALREADY_EXISTS if another domain has the name or the uuid, FAILED_PRECONDITION
-        if an existing overlay has another base or is longer, or the base image is not usable,
-        RESOURCE_EXHAUSTED when the disk is full; and as start() for the firmware.
+        Raises ALREADY_EXISTS if another domain has the name or the uuid; FAILED_PRECONDITION if an
+        existing overlay has another base or is larger, or the base image is unusable;
+        RESOURCE_EXHAUSTED if the disk is full; and the firmware errors of start().
         """
         ...
 
     async def update(self, domain: Domain) -> None:
-        """Bring a running guest to its definition, which define() has set, as far as a guest can
-        change while it runs; the rest waits for its next boot. Ok when off.
+        """Apply the definition set by define() to a running guest. Do nothing if it is off.
 
-        What is wanted and there already is left alone, so that a call that was cut off is simply
-        made again. Raises FAILED_PRECONDITION for what the guest does not let go of or take up,
-        UNAVAILABLE while it may yet let go, RESOURCE_EXHAUSTED when the host lacks something.
+        Changes that cannot be hot-plugged wait for the next boot. Changes that are already in
+        effect are skipped, so an interrupted call can be repeated.
+
+        Raises FAILED_PRECONDITION if the guest does not release or accept a device, UNAVAILABLE
+        while the guest may still release it, and RESOURCE_EXHAUSTED if the host lacks a resource.
         """
         ...
 
     async def start(self, uuid: str) -> None:
-        """Boot the guest, or resume a paused one; nothing to do when it runs.
+        """Boot the guest, or resume a paused guest. Do nothing if it is running.
 
-        Raises RESOURCE_EXHAUSTED when the host lacks the memory, FAILED_PRECONDITION with field
-        ``firmware`` when it does not have that.
+        Raises RESOURCE_EXHAUSTED if the host lacks memory, and FAILED_PRECONDITION with field
+        ``firmware`` if the host lacks the firmware.
         """
         ...
 
     async def shutdown(self, uuid: str) -> None:
-        """Press the power button and return; the guest may ignore it. Ok when off.
+        """Press the power button, which the guest may ignore, and return. Do nothing if off.
 
-        A paused guest would not hear it and is resumed first.
+        A paused guest cannot react to the button, so it is resumed first.
         """
         ...
 
     async def destroy(self, uuid: str) -> None:
-        """Take the power away. Ok when off."""
+        """Force the guest off. Do nothing if it is off."""
         ...
 
     async def pause(self, uuid: str) -> None:
-        """Halt the guest, which keeps its memory. Ok when off or paused."""
+        """Pause the guest, keeping its memory. Do nothing if it is off or paused."""
         ...
 
     async def resume(self, uuid: str) -> None:
-        """Let a paused guest go on. Ok when off or running."""
+        """Resume a paused guest. Do nothing if it is off or running."""
         ...
 
     async def reset(self, uuid: str) -> None:
-        """Press the reset button: the guest boots anew in its process, with the definition that
-        it runs on. A paused guest goes on from its boot. Ok when off.
+        """Press the reset button. Do nothing if the guest is off.
+
+        The guest reboots in the same process and keeps its live definition. A paused guest is
+        resumed and boots.
         """
         ...
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
-        """Make the root disk `size_bytes` long, a multiple of 512; a running guest sees it at
-        once. Ok when it is that long or longer. A crash leaves the old size or the new one.
+        """Grow the root disk to `size_bytes`, a multiple of 512, unless it is already as large.
 
-        Raises RESOURCE_EXHAUSTED when the disk is full.
+        A running guest sees the new size immediately. A crash leaves the old size or the new size.
+        Raises RESOURCE_EXHAUSTED if the disk is full.
         """
         ...
 
     async def undefine(self, uuid: str, directory: str) -> None:
-        """Force off, remove the definition, then the directory. Ok if any of it is missing.
+        """Force the guest off, then remove the definition and directory if they exist.
 
         Raises FAILED_PRECONDITION if the definition names another directory.
         """
         ...
 
     async def observe(self, uuid: str) -> Observation | None:
-        """The domain as it is now; None if there is no such domain of ours."""
+        """Return the domain's current state; None if this backend manages no such domain."""
         ...
 
     async def observe_all(self) -> tuple[Observation, ...]:
-        """All domains of ours, ordered by uuid."""
+        """Return the state of all domains that this backend manages, sorted by uuid."""
         ...
 
     async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
-        """The serial console of a domain that is on; output from now on.
+        """Open the serial console of an active domain. Earlier output is not replayed.
 
-        ``force`` ends the stream that somebody else has open. Raises FAILED_PRECONDITION where
-        the domain is off, and without ``force`` where its console is open already.
+        ``force`` closes another client's stream. Raises FAILED_PRECONDITION if the domain is off,
+        or if the console is already open and ``force`` is not set.
         """
         ...
 
     async def copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
-        """Make the root disk of `domain`, which is not defined yet, a copy of that of `source`.
+        """Copy the root disk of `source` to `domain`, which is not defined yet.
 
-        `source` is the uuid of a domain that is off, on the same base; it is not started and
-        its disk not grown meanwhile. `proceed` is asked several times a second; that it said
-        False, and nothing of the copy is left, is what False says. A caller that is cancelled
-        lets it say False. Ok if the copy is there.
+        `source` is the uuid of a stopped domain with the same base image. The source cannot start
+        and its disk cannot grow during the copy. An existing copy counts as success.
 
-        Raises FAILED_PRECONDITION if the source is not there, is on or saved, has another base or
-        a longer disk; CONFLICT if its disk was written meanwhile; RESOURCE_EXHAUSTED when the disk
-        is full.
+        `proceed` is called several times a second. If it returns False, the partial copy is removed
+        and this method returns False. A cancelled caller must make `proceed` return False.
+
+        Raises FAILED_PRECONDITION if the source is missing, active or saved, or has another base or
+        a larger disk; CONFLICT if the source disk changed during the copy; RESOURCE_EXHAUSTED if
+        the disk is full.
         """
         ...
 
     async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
-        """As copy_disk, with volumes, and of a domain in any state or of one of its snapshots.
+        """Copy the root disk and volumes of a domain in any state, or of one of its snapshots.
 
-        The copies are of one moment, hold no snapshots, and are all there or none. A guest that
-        runs goes on; its agent, where one answers, freezes its file systems for that moment.
-        Whatever ends the call, the guest is thawed, at the latest by the next backend that opens.
+        Works like copy_disk. The copies are from one point in time and contain no snapshots, and
+        either all or none are created. A running guest keeps running; its guest agent, if
+        responsive, briefly freezes the file systems. The guest is always thawed, at the latest when
+        the next backend opens.
 
-        Raises as copy_disk, but not for a domain that is on; FAILED_PRECONDITION for a snapshot
-        that is not there, CONFLICT where the guest went off meanwhile: it can be tried again.
+        Raises like copy_disk, except that an active source is allowed. Also raises
+        FAILED_PRECONDITION for a missing snapshot, and a retryable CONFLICT if the guest stopped.
         """
         ...
 
     async def export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
-        """Write the root disk of a domain that is off, its base included, to an empty file.
+        """Write the root disk of a stopped domain, including its base image, to an empty file.
 
-        Returns the format of the image that is written, None where `proceed` said False. The
-        domain is not started meanwhile. A caller that is cancelled lets it say False.
+        Returns the format of the written image, or None if `proceed` returned False. The domain
+        cannot start during the export. A cancelled caller must make `proceed` return False.
 
-        Raises FAILED_PRECONDITION if the domain is not there, is on or saved, RESOURCE_EXHAUSTED
-        when the disk is full.
+        Raises FAILED_PRECONDITION if the domain is missing, active or saved, and RESOURCE_EXHAUSTED
+        if the disk is full.
         """
         ...
 
     async def rename(self, uuid: str, name: str) -> None:
-        """Give a domain that is off another name. Nothing is done to one that is on: its name
-        waits until it is off. Ok if it has that name.
+        """Rename a stopped domain. Do nothing if the domain is active or already has the name.
 
-        Raises ALREADY_EXISTS if another domain has it.
+        Raises ALREADY_EXISTS if another domain has the name.
         """
         ...
 
     async def name_guests(self, names: Mapping[str, str]) -> None:
-        """Have the name server on ``nat`` give these names, by IPv4 address, and no others of ours.
+        """Replace Blixard's DNS records on ``nat`` with `names`, keyed by IPv4 address.
 
-        Nothing is done while no guest has needed that network: it is said again when one runs.
+        Does nothing until a guest has needed the network. The caller repeats the call when a guest
+        runs.
         """
         ...
 
     def events(self) -> AsyncIterator[Event]:
-        """Changes from open() on, until close(). One consumer."""
+        """Yield change events from open() until close(). Supports only one consumer."""
         ...

@@ -1,7 +1,8 @@
-"""The bitmaps in a qcow2 file that no guest has: each records what was written since it was added.
+"""Lists, adds and removes dirty bitmaps in a qcow2 file that no guest has open.
 
-QEMU marks them as in use while it may write to the file, and stores them when it closes that. One
-that is still marked was left by a process that was killed, and says nothing.
+Each bitmap records the writes since its creation. QEMU marks bitmaps as in use while it may write
+to the file, and stores them on close. A bitmap that is still marked was left by a killed process
+and is unreliable.
 
 Source: QEMU, docs/interop/qcow2.txt, "Bitmaps extension" and "Bitmap directory".
 """
@@ -23,25 +24,25 @@ from blixard.vm.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, lent, lone_qcow2, run
 from blixard.vm.readings import chain_of
 
 Which = Callable[[str, bool], bool]
-"""Chooses bitmaps by their names, and by whether they have recorded every write."""
+"""Selects bitmaps by name and by whether they have recorded every write."""
 
-_ENTRY = struct.Struct(">12xI2xHI")  # flags, length of the name, length of what is before it
+_ENTRY = struct.Struct(">12xI2xHI")  # flags, name length, length of extra data before the name
 _IN_USE, _RECORDING = 1, 2
 _DIRECTORY_BYTES_MAX = 1 << 20
 
 
 def broken(name: str, whole: bool) -> bool:
-    """Ours that say nothing. QEMU neither grows nor moves a disk that has one."""
+    """Select inconsistent checkpoint bitmaps, which stop QEMU from growing or migrating a disk."""
     return not whole and ours(name, whole)
 
 
 def ours(name: str, whole: bool) -> bool:
-    """Those of checkpoints."""
+    """Select the bitmaps of Blixard's checkpoints."""
     return bool(chain_of(name))
 
 
 def bitmaps_in(path: Path) -> dict[str, bool]:
-    """Whether each has recorded every write, by name; none of a file that is missing. Blocks."""
+    """Map each bitmap's name to whether it recorded every write; empty without a file. Blocks."""
     try:
         with path.open("rb") as file:
             count, offset, length = bitmap_directory(file.read(HEADER_READ_BYTES))
@@ -64,20 +65,20 @@ def bitmaps_in(path: Path) -> dict[str, bool]:
 
 
 async def add(path: Path, name: str) -> None:
-    """Raises as blixard.vm.qemu_img.run_on."""
+    """Add a bitmap. Raises as blixard.vm.qemu_img.run_on."""
     await _change(path, name, "--add", "-g", str(BLOCK_BYTES))
 
 
 async def drop(path: Path, which: Which) -> None:
-    """Durably. Raises as blixard.vm.qemu_img.run_on."""
-    for name, whole in (await asyncio.to_thread(bitmaps_in, path)).items():
-        if which(name, whole):
+    """Durably remove the selected bitmaps. Raises as blixard.vm.qemu_img.run_on."""
+    for name, consistent in (await asyncio.to_thread(bitmaps_in, path)).items():
+        if which(name, consistent):
             await _change(path, name, "--remove")
 
 
-async def _change(path: Path, name: str, *words: str) -> None:
+async def _change(path: Path, name: str, *options: str) -> None:
     sandbox = image_sandbox()
     async with lent(path, sandbox) as fd:
-        arguments = ("bitmap", *words, "--", lone_qcow2(fd), name)
+        arguments = ("bitmap", *options, "--", lone_qcow2(fd), name)
         await run_on(path, fd, arguments, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
     await asyncio.to_thread(fsync_path, path)

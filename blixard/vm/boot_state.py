@@ -1,4 +1,4 @@
-"""The files of a VM's firmware variables and TPM state. Every function blocks."""
+"""Reads and writes a VM's firmware variables and TPM state. Every function blocks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _READ_MAX = 4 << 20
 
 
 def read(path: Path | None) -> bytes:
-    """The start of a file, as much as either can be; empty where there is no file."""
+    """Return up to 4 MiB of a file, enough for either kind of state; empty without a file."""
     if path is None or not path.is_file():
         return b""
     try:
@@ -24,7 +24,7 @@ def read(path: Path | None) -> bytes:
 
 
 def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
-    """Leave them, durably, for a VM whose domain is not defined yet."""
+    """Durably write the boot state of a VM whose domain is not defined yet."""
     places = (files.variables(secure_boot=secure_boot), files.tpm_state)
     try:
         for place, content in zip(places, (state.variables, state.tpm), strict=True):
@@ -36,7 +36,7 @@ def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
 
 
 def copy_variables(source: VmFiles, clone: Domain) -> None:
-    """Give a clone the boot entries and keys of the VM that has the files `source`."""
+    """Copy the UEFI boot entries and keys from the files in `source` to a clone."""
     variables = read(source.variables(secure_boot=clone.secure_boot))
     files = VmFiles(Path(clone.directory))
     write(files, BootState(variables=variables), secure_boot=clone.secure_boot)

@@ -1,6 +1,6 @@
-"""Checks of a domain's values that hold for every backend, made before anything is touched.
+"""Validates a domain's values for every backend, before anything is changed.
 
-They guard paths and definitions, not policy: quotas and limits are decided elsewhere.
+The checks protect paths and definitions. Policy, such as quotas and limits, is enforced elsewhere.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from blixard.vm.layout import VmFiles
 
 BASE_FORMATS = ("raw", "qcow2")
 SECTOR_BYTES = 512
-# Deep enough that neither / nor a top-level directory can ever be removed as "the domain's".
+# Deep enough that / or a top-level directory can never be removed as a domain's directory.
 MIN_DIRECTORY_PARTS = 3
 DISKS_MAX = 16
 
@@ -25,26 +25,26 @@ _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _OWNER = re.compile(r"[A-Za-z0-9._-]{0,128}")
 _MAC = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
-# XML 1.0 section 2.2 allows no other control characters; a newline in a path is never meant.
+# XML 1.0 section 2.2 forbids most control characters, and a newline in a path is a mistake.
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f\ud800-\udfff\ufffe\uffff]")
 
 
 def check_uuid(uuid: str) -> str:
-    """The uuid itself; raises INVALID_ARGUMENT unless it is in canonical lower-case form."""
+    """Return `uuid`. Raise INVALID_ARGUMENT unless it is in canonical lower-case form."""
     if not _UUID.fullmatch(uuid):
         raise invalid("uuid", f"{uuid!r} is not a lower-case UUID such as 8-4-4-4-12 hex digits")
     return uuid
 
 
 def check_owner(owner: str) -> str:
-    """The owner itself, which may be empty; raises INVALID_ARGUMENT for other characters."""
+    """Return `owner`, which may be empty. Raise INVALID_ARGUMENT if it is malformed."""
     if not _OWNER.fullmatch(owner):
         raise invalid("owner", f"{owner!r} must be at most 128 letters, digits, '.', '_' or '-'")
     return owner
 
 
 def check_name(name: str) -> str:
-    """The name itself; raises INVALID_ARGUMENT unless it can be a domain's."""
+    """Return `name`. Raise INVALID_ARGUMENT unless it is a valid domain name."""
     if not _NAME.fullmatch(name):
         raise invalid(
             "name",
@@ -55,14 +55,14 @@ def check_name(name: str) -> str:
 
 
 def check_size(field: str, size_bytes: int) -> int:
-    """The size itself; raises INVALID_ARGUMENT unless it is a positive number of sectors."""
+    """Return the size. Raise INVALID_ARGUMENT unless it is a positive number of sectors."""
     if size_bytes < SECTOR_BYTES or size_bytes % SECTOR_BYTES:
         raise invalid(field, f"{size_bytes} must be a positive multiple of {SECTOR_BYTES}")
     return size_bytes
 
 
 def check_directory(directory: str) -> PurePosixPath:
-    """The directory as a path; raises INVALID_ARGUMENT unless it is safe to remove whole."""
+    """Return the directory's path. Raise INVALID_ARGUMENT unless it is safe to remove."""
     path = check_path("directory", directory)
     if len(path.parts) < MIN_DIRECTORY_PARTS:
         raise invalid("directory", f"{directory!r} is too near the root to belong to one domain")
@@ -70,12 +70,12 @@ def check_directory(directory: str) -> PurePosixPath:
 
 
 def nvram_path(domain: Domain) -> str:
-    """Where the variables of a domain's UEFI firmware lie: with its other files."""
+    """Return the path of a domain's UEFI variables, which is in the domain's directory."""
     return str(VmFiles(Path(domain.directory)).variables(secure_boot=domain.secure_boot))
 
 
 def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) -> None:
-    """Raises INVALID_ARGUMENT, naming the field, for the first value that cannot be used.
+    """Raise INVALID_ARGUMENT, naming the field, for the first invalid value.
 
     :param networks: names of the networks that the backend has.
     """
@@ -84,9 +84,9 @@ def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) 
     for field in ("vcpus", "memory_mib"):
         if getattr(domain, field) < 1:
             raise invalid(field, f"{getattr(domain, field)} must be at least 1")
-        most = getattr(domain, f"max_{field}")
-        if most and most < getattr(domain, field):
-            raise invalid(f"max_{field}", f"{most} must be 0, or at least {field}")
+        maximum = getattr(domain, f"max_{field}")
+        if maximum and maximum < getattr(domain, field):
+            raise invalid(f"max_{field}", f"{maximum} must be 0, or at least {field}")
     if domain.revision < 0:
         raise invalid("revision", f"{domain.revision} must not be negative")
     directory = check_directory(domain.directory)
@@ -107,7 +107,7 @@ def _check_seed(seed: Seed, directory: PurePosixPath) -> None:
     for field in ("hostname", "instance_id", "user_data", "network_config"):
         try:
             getattr(seed, field).encode()
-        except UnicodeEncodeError as error:  # the text itself may be secret: name no part of it
+        except UnicodeEncodeError as error:  # the text may be secret, so quote none of it
             raise invalid(f"seed.{field}", f"cannot be UTF-8 at character {error.start}") from None
 
 
@@ -175,7 +175,7 @@ def _check_inside(field: str, path: str, directory: PurePosixPath) -> None:
 
 
 def check_path(field: str, path: str) -> PurePosixPath:
-    """The path as one; raises INVALID_ARGUMENT unless it is absolute and in its plain form."""
+    """Return `path` as a path object. Raise INVALID_ARGUMENT unless absolute and normalized."""
     problem = _path_problem(path)
     if problem is not None:
         raise invalid(field, f"{path!r} {problem}")
@@ -194,7 +194,7 @@ def _path_problem(path: str) -> str | None:
 
 
 def check_names(names: Mapping[str, str]) -> None:
-    """Raises INVALID_ARGUMENT unless these are DNS labels by IPv4 address."""
+    """Raise INVALID_ARGUMENT unless `names` maps IPv4 addresses to DNS labels."""
     for address, name in names.items():
         nat_address(address, "names")
         vm_name(name, "names")

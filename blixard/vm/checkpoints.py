@@ -1,9 +1,10 @@
-"""The part of the hypervisor contract that reads the disks of a domain at one point in time.
+"""Defines the backend calls that read a domain's disks at one point in time.
 
-Whoever keeps a VM's disks elsewhere has a *chain* of checkpoints, and asks what changed since the
-last one that it has safely. A domain is read at one checkpoint at a time, and a reading has to give
-way. What was not read is then owed: the reader goes on at the next checkpoint with that and with
-what has changed since, and is whole as of the checkpoint at which it owes nothing.
+Each consumer (backup or replication) has a *chain* of checkpoints, and requests the changes since
+the last checkpoint that it stored safely. A domain has one read session (`Reading`) at a time, and
+a session can be preempted. The unread extents then remain pending: at the next checkpoint the
+consumer reads those extents and the new changes. The consumer's data is complete as of the first
+checkpoint that leaves nothing pending.
 """
 
 from __future__ import annotations
@@ -18,12 +19,12 @@ if TYPE_CHECKING:
     from blixard.vm.backend import Overlay
 
 BLOCK_BYTES = 64 << 10
-"""Changes are known by blocks of this size. The last one of a disk may be shorter."""
+"""Granularity of change tracking. The last block of a disk may be shorter."""
 READ_BYTES_MAX = 4 << 20
 
 
 class Extent(NamedTuple):
-    """Whole blocks of a disk, as the guest sees it. `zero`: known to read as zeros."""
+    """A range of complete blocks at guest offsets. `zero`: the range is known to read as zeros."""
 
     offset: int
     length: int
@@ -31,14 +32,14 @@ class Extent(NamedTuple):
 
 
 class Signal(Protocol):
-    """What a reader sees of an ``asyncio.Event``, which pure modules may not import."""
+    """The read-only side of an ``asyncio.Event``, for pure modules that may not import asyncio."""
 
     def is_set(self) -> bool:
-        """Whether it has come."""
+        """Return whether the event is set."""
         ...
 
     async def wait(self) -> bool:
-        """Until it has come."""
+        """Wait until the event is set."""
         ...
 
 
@@ -47,37 +48,37 @@ class DiskReader(Protocol):
 
     @property
     def size_bytes(self) -> int:
-        """Its size as the guest sees it."""
+        """The disk's virtual size."""
         ...
 
     @property
     def incremental(self) -> bool:
-        """Whether `extents` is what changed since the checkpoint that was named.
+        """Whether `extents` lists the changes since the requested checkpoint.
 
-        If not, they hold all that may differ from the root disk's image, or of a volume from
-        zeros, and what the reader has of this disk counts for nothing.
+        If False, `extents` covers everything that may differ from the base image (for a root disk)
+        or from zeros (for a volume), and the consumer must discard its earlier data for this disk.
         """
         ...
 
     @property
     def extents(self) -> Sequence[Extent]:
-        """In order, and apart from each other."""
+        """The extents to read, sorted and non-overlapping."""
         ...
 
     async def read(self, offset: int, length: int) -> bytes:
-        """Any part of the disk, READ_BYTES_MAX at most. Several calls may be under way at once.
+        """Read up to READ_BYTES_MAX from any part of the disk. Calls may run concurrently.
 
-        Raises CONFLICT once the reading has been ended: it had to give way, or the guest went off.
+        Raises CONFLICT once the session has ended, because it was preempted or the guest stopped.
         """
         ...
 
 
 class Reading(Protocol):
-    """The disks of a domain at one checkpoint."""
+    """A read session: the disks of a domain at one checkpoint."""
 
     @property
     def checkpoint(self) -> str:
-        """Names this point in time; no other checkpoint of any host has the name."""
+        """The checkpoint's name, which is unique across all hosts."""
         ...
 
     @property
@@ -87,93 +88,93 @@ class Reading(Protocol):
 
     @property
     def freeze_problem(self) -> str:
-        """What went wrong with this freeze, or with the earlier one that suspended it; else ''."""
+        """The problem with this freeze, or with an earlier one that suspended freezing; or ''."""
         ...
 
     @property
     def root(self) -> DiskReader:
-        """The root disk, its image included."""
+        """The root disk, including its base image."""
         ...
 
     @property
     def volumes(self) -> Mapping[str, DiskReader]:
-        """The volumes that the domain has at this moment, by the paths of their files."""
+        """The volumes attached at this checkpoint, by file path."""
         ...
 
     @property
     def boot_state(self) -> BootState:
-        """The variables of its firmware and the state of its TPM."""
+        """The domain's firmware variables and TPM state."""
         ...
 
     @property
     def wanted(self) -> Signal:
-        """Set when it is time to give way. A reading that does not end soon after is ended."""
+        """Set when the session should end. The backend ends it by force soon afterwards."""
         ...
 
 
 class DiskWriter(Protocol):
-    """A disk that no domain has, as a guest would see it."""
+    """Writes at guest offsets to a disk that is not attached to a domain."""
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
-        """READ_BYTES_MAX at most. Several calls may be under way at once."""
+        """Write up to READ_BYTES_MAX. Calls may run concurrently."""
         ...
 
     async def zero(self, offset: int, length: int) -> None:
-        """Let this part read as zeros, whatever the image has there."""
+        """Make this range read as zeros, regardless of the base image's content."""
         ...
 
 
 class StoredDisk(Protocol):
-    """A disk that no domain has, open for reading.
+    """A disk that is not attached to a domain, open for reading.
 
     Its methods raise FAILED_PRECONDITION if the file cannot be read.
     """
 
     @property
     def size_bytes(self) -> int:
-        """Its size as a guest would see it."""
+        """The disk's virtual size."""
         ...
 
     async def own_extents(self, offset: int, length: int) -> Sequence[Extent]:
-        """The blocks in this part that the file itself has, as opposed to its image."""
+        """Return the blocks in this range that the file stores, as opposed to its base image."""
         ...
 
     async def read(self, offset: int, length: int) -> bytes:
-        """READ_BYTES_MAX at most. Several calls may be under way at once."""
+        """Read up to READ_BYTES_MAX. Calls may run concurrently."""
         ...
 
 
 class Checkpoints(Protocol):
-    """See blixard.vm.backend.Backend for what all methods have in common."""
+    """The checkpoint part of blixard.vm.backend.Backend, whose common rules apply here."""
 
     def checkpoint(
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
     ) -> AbstractAsyncContextManager[Reading]:
-        """Wait for the turn, and take a checkpoint of a domain, whether it is on or off.
+        """Wait for earlier sessions, then take a checkpoint of a running or stopped domain.
 
-        A guest goes on meanwhile. A move, a revert, a start or anything else that a reading would
-        hold up ends it at once. Another checkpoint waits until this one has had its share of time.
+        A running guest keeps running. A migration, revert, start or any other operation that the
+        session would block ends the session immediately. Another checkpoint waits until this
+        session has used its time slice.
 
-        Of this chain's checkpoints, the new one and `since` are kept and no others. They outlast
-        orderly stops, live moves, hot plugs and restarts of daemon and libvirtd. Where `since` is
-        not known, or not to be trusted for a disk, that disk is not `incremental`.
+        Only the new checkpoint and `since` are kept in this chain. They survive clean shutdowns,
+        live migrations, hot-plugs and restarts of the daemon and libvirtd. A disk is not
+        `incremental` if `since` is unknown or unreliable for that disk.
 
         :param chain: 1 to 40 of ``a-z``, ``0-9`` and ``-``.
-        :param since: the `checkpoint` of an earlier reading; '' to begin a chain.
+        :param since: the `checkpoint` of an earlier session; '' to begin a chain.
         :param quiesce: whether to freeze the guest's file systems; see blixard.vm.freeze_backoff.
 
-        Raises FAILED_PRECONDITION for a domain that is off with a saved memory or with a disk that
-        fails `check_disk`, RESOURCE_EXHAUSTED when the disk is full, CONFLICT where it can be tried
-        again.
+        Raises FAILED_PRECONDITION for a stopped domain that has saved memory or a disk that fails
+        `check_disk`, RESOURCE_EXHAUSTED if the disk is full, and CONFLICT for retryable failures.
         """
         ...
 
     async def chains(self, uuid: str) -> frozenset[str]:
-        """The chains that a domain has checkpoints of."""
+        """Return the chains for which the domain has checkpoints."""
         ...
 
     async def end_chain(self, uuid: str, chain: str) -> None:
-        """Drop its checkpoints. Ok if there are none."""
+        """Delete the chain's checkpoints, if there are any."""
         ...
 
     async def volume_from_image(self, overlay: Overlay) -> None:
@@ -191,16 +192,16 @@ class Checkpoints(Protocol):
     ) -> AbstractAsyncContextManager[DiskWriter]:
         """Open the file of a volume or, with `base`, of a root disk on that overlay's image.
 
-        It is made where it is missing, and grown where it is shorter. When the block is left
-        without an error, all is on stable storage. After a crash each block that was written
-        to is undefined until it is written again; the others are as they were.
+        The file is created or grown as needed. When the context exits without an error, all data is
+        on stable storage. After a crash, every block that was being written is undefined until it
+        is written again; other blocks are unchanged.
 
-        Raises RESOURCE_EXHAUSTED when the disk is full.
+        Raises RESOURCE_EXHAUSTED if the disk is full.
         """
         ...
 
     def read_disk(self, path: str) -> AbstractAsyncContextManager[StoredDisk]:
-        """Open the file of a volume or of a root disk that no domain has."""
+        """Open the file of a volume or root disk that is not attached to a domain."""
         ...
 
     async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:

@@ -1,7 +1,7 @@
-"""The files of a clone with several disks: all of them are there, or none counts.
+"""Creates the disks of a clone so that either all of them exist or none counts.
 
-The root disk takes its name last. So one that is there says that the volumes are whole too, and of
-the same moment; without it, whatever an earlier attempt left is made anew.
+The root disk is renamed into place last. Its presence therefore proves that the volumes are
+complete and from the same point in time. Without it, files from an earlier attempt are recreated.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from blixard.vm.snapshots import check_snapshot
 from blixard.vm.volume_files import remove_volume
 
 Step = Callable[[Proceed], Awaitable[bool]]
-"""A part of the work, which tells how far it is; False where it was told to end."""
+"""One step of the work, which reports its progress and returns False if cancelled."""
 
 _MIB = 1 << 20
 
 
 def check_original(original: Original) -> None:
-    """Raises INVALID_ARGUMENT for one that no backend accepts."""
+    """Raise INVALID_ARGUMENT for a clone source that no backend accepts."""
     check_uuid(original.uuid)
     if original.snapshot:
         check_snapshot(original.snapshot)
@@ -39,7 +39,7 @@ def check_original(original: Original) -> None:
 
 
 def no_snapshot(original: Original) -> BlixardError:
-    """The refusal of a snapshot that the hypervisor does not have."""
+    """Return the error for a snapshot that the hypervisor does not have."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"domain {original.uuid} has no snapshot {original.snapshot!r} to copy",
@@ -48,26 +48,26 @@ def no_snapshot(original: Original) -> BlixardError:
 
 
 def check_files(root: Path, domain: Domain, original: Original, inspect: Inspect) -> None:
-    """Raises FAILED_PRECONDITION for a file that is missing, and as `inspect`. Blocks."""
-    there = inspect(replace(domain.overlay, path=str(root)))
+    """Raise FAILED_PRECONDITION for a missing source file, or as `inspect` does. Blocks."""
+    root_exists = inspect(replace(domain.overlay, path=str(root)))
     missing = [path for path in original.volumes if not Path(path).exists()]
-    if missing or not there:
-        path = missing[0] if there else root
+    if missing or not root_exists:
+        path = missing[0] if root_exists else root
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk to copy, {path}, is missing")
 
 
 def taken_bytes(path: Path) -> int:
-    """How much of its file system a file takes. Blocks."""
+    """Return the space allocated to a file. Blocks."""
     return path.stat().st_blocks * 512
 
 
 def check_room(directory: Path, needed: int, spare: int) -> None:
-    """Raises RESOURCE_EXHAUSTED where `needed` bytes more would leave less than `spare`. Blocks.
+    """Raise RESOURCE_EXHAUSTED if using `needed` bytes would leave less than `spare`. Blocks.
 
-    Asked first, since guests stand still on a disk that a copy has filled.
+    This is checked before copying, because guests pause when a copy fills their file system.
     """
-    room = os.statvfs(directory)
-    free = room.f_bavail * room.f_frsize
+    stats = os.statvfs(directory)
+    free = stats.f_bavail * stats.f_frsize
     if free < needed + spare:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
@@ -79,7 +79,7 @@ def check_room(directory: Path, needed: int, spare: int) -> None:
 async def all_or_none(
     domain: Domain, original: Original, work: Callable[[], Awaitable[bool]]
 ) -> bool:
-    """Let `work` make the disks in an empty place; unless it returns True, nothing stays."""
+    """Run `work` in an empty directory, and remove all of its files unless it returns True."""
     directory = Path(domain.directory)
     copies = [Path(path) for path in original.volumes.values()]
 
@@ -90,23 +90,23 @@ async def all_or_none(
 
     def prepare() -> None:
         clear()
-        for one in {directory, *(copy.parent for copy in copies)}:
-            make_directory(one)
+        for needed_directory in {directory, *(copy.parent for copy in copies)}:
+            make_directory(needed_directory)
 
-    whole = False
+    complete = False
     try:
         await in_thread(prepare)
-        whole = await work()
+        complete = await work()
     except OSError as error:
         raise translate_os_error(error, f"copying the disks of domain {original.uuid}") from error
     finally:
-        if not whole:
+        if not complete:
             await in_thread(clear)
-    return whole
+    return complete
 
 
 async def in_turn(steps: Sequence[tuple[int, Step]], proceed: Proceed) -> bool:
-    """Take the steps, each of about so many bytes; `proceed` is told how far all of them are."""
+    """Run the steps, each weighted by its size in bytes, and report overall progress."""
     total, before = sum(size for size, _ in steps), 0
     for size, step in steps:
 
@@ -120,5 +120,5 @@ async def in_turn(steps: Sequence[tuple[int, Step]], proceed: Proceed) -> bool:
 
 
 async def is_made(domain: Domain, inspect: Inspect) -> bool:
-    """Whether the disks of a clone are there."""
+    """Return whether the disks of a clone exist."""
     return await asyncio.to_thread(inspect, domain.overlay)

@@ -1,4 +1,4 @@
-"""What a guest prints on its console, kept for a reader that may be slow."""
+"""Buffers a guest's console output for a reader that may be slow."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ READ_BYTES = 16 * 1024
 
 
 class OutputBuffer:
-    """Bytes on their way to one reader, on one event loop.
+    """A bounded output buffer for one reader, used from one event loop.
 
-    It never holds the guest up: what finds no room is dropped, and a line in its place says how
-    much. The console's log has all of it.
+    The buffer never blocks the guest. Output that does not fit is replaced by a line that reports
+    the number of dropped bytes. The console log still has all output.
 
-    :param limit: how many bytes are kept.
+    :param limit: the buffer's capacity in bytes.
     """
 
     def __init__(self, limit: int = BUFFER_BYTES) -> None:
@@ -27,7 +27,7 @@ class OutputBuffer:
         self._news = asyncio.Event()
 
     def feed(self, data: bytes) -> None:
-        """Add what was printed; nothing after `end`."""
+        """Append output. Ignored after `end`."""
         if self._ended:
             return
         if self._held + len(data) > self._limit:
@@ -38,12 +38,12 @@ class OutputBuffer:
         self._news.set()
 
     def end(self) -> None:
-        """Nothing more will be printed. Harmless when repeated."""
+        """Mark the end of the output. Idempotent."""
         self._ended = True
         self._news.set()
 
     async def read(self) -> bytes:
-        """The next bytes, at most 16 KiB; b'' when all is read and nothing more comes."""
+        """Return the next bytes, at most 16 KiB; b'' once the output has ended and is drained."""
         while not self._parts:
             self._note_gap()
             if self._parts or self._ended:

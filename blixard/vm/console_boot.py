@@ -1,8 +1,8 @@
-"""Where in the serial log a boot began, in a form that outlives the log's rotation. Blocking.
+"""Records where a boot began in the serial log, in a way that survives rotation. Blocking.
 
-An offset alone says nothing once the file was renamed. So the file has a second name as well,
-``console.log-boot-OFFSET``, for as long as that boot is the newest: whoever looks for the offset
-finds the file by its inode, which nobody else gets meanwhile.
+An offset is meaningless once the log has been renamed. The log therefore gets a hard link,
+``console.log-boot-OFFSET``, until the next boot. Readers identify the file by its inode, which the
+link keeps from being reused.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from pathlib import Path
 
 
 def mark_boot(log: Path) -> int:
-    """Note that a boot is about to begin; returns the log's length in bytes, 0 without a log."""
+    """Mark the start of a boot. Return the log's length in bytes, or 0 without a log."""
     for old in log.parent.glob(f"{log.name}-boot-*"):
         old.unlink(missing_ok=True)
     try:
         size = log.stat().st_size
         os.link(log, _mark(log, size))
     except FileNotFoundError:
-        return 0  # the first boot, or a log that was removed: all of it is this boot's
+        return 0  # first boot, or the log was removed: the entire log belongs to this boot
     return size
 
 
 def boot_inode(log: Path, offset: int) -> int:
-    """The inode of the file in which the boot began at that offset; 0 where nobody knows."""
+    """Return the inode of the log in which a boot began at `offset`; 0 if unknown."""
     try:
         return _mark(log, offset).stat().st_ino
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Copying a guest's disk for another guest: sparse, a slice at a time, whole or not at all."""
+"""Copies a guest's disk for another guest: sparsely, in slices, and atomically."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from blixard.vm.files import (
 )
 
 SLICE_BYTES = 32 << 20
-"""What is copied between two looks at whether to go on."""
+"""The amount copied between two checks for cancellation."""
 _FICLONE = 0x40049409  # linux/fs.h: _IOW(0x94, 9, int)
 _NO_RANGE_COPY = frozenset({errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL})
 
 Inspect = Callable[[Overlay], bool]
-"""Whether the overlay's file is there; raises FAILED_PRECONDITION for one that is another disk."""
+"""Returns whether the overlay's file exists; raises FAILED_PRECONDITION if it does not match."""
 
 
 IS_ON = "is on: stop it first"
@@ -40,7 +40,7 @@ IS_SAVED = (
 
 
 def not_to_copy(source: str, problem: str) -> BlixardError:
-    """The refusal to copy the disk of a domain, with the `problem` that it has."""
+    """Return the error for a domain whose disk cannot be copied because of `problem`."""
     return BlixardError(
         Code.FAILED_PRECONDITION, f"domain {source}, whose disk was to be copied, {problem}"
     )
@@ -49,33 +49,33 @@ def not_to_copy(source: str, problem: str) -> BlixardError:
 async def copy_root_disk(
     source: Path, domain: Domain, *, inspect: Inspect, proceed: Proceed
 ) -> bool:
-    """Make the root disk of `domain`, which is not defined yet, a copy of `source`.
+    """Copy `source` to the root disk of `domain`, which is not defined yet.
 
-    One that is there already is the copy: it took its name when it was whole and durable. A
-    directory that was made for a copy that failed is removed again.
+    An existing root disk counts as the copy, because the file gets its name only once it is
+    complete and durable. A directory created for a failed copy is removed.
 
-    Raises as `inspect`; RESOURCE_EXHAUSTED when the disk is full; CONFLICT when the source
-    changed while it was read.
+    Raises as `inspect` does, RESOURCE_EXHAUSTED if the disk is full, and CONFLICT if the source
+    changed during the copy.
     """
     if await asyncio.to_thread(inspect, domain.overlay):
         return True
     if not await asyncio.to_thread(inspect, replace(domain.overlay, path=str(source))):
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk to copy, {source}, is missing")
     directory = Path(domain.directory)
-    made, whole = False, False
+    created, complete = False, False
     try:
-        made = await in_thread(lambda: make_directory(directory))
-        whole = await copy_file(source, Path(domain.overlay.path), proceed)
+        created = await in_thread(lambda: make_directory(directory))
+        complete = await copy_file(source, Path(domain.overlay.path), proceed)
     except OSError as error:
         raise translate_os_error(error, f"copying the disk {source}") from error
     finally:
-        if made and not whole:
+        if created and not complete:
             await in_thread(lambda: remove_directory(directory))
-    return whole
+    return complete
 
 
 async def copy_file(source: Path, target: Path, proceed: Proceed, *, quiet: bool = True) -> bool:
-    """Copy a file as DiskCopy does; False where `proceed` said so, and nothing is left then."""
+    """Copy a file with DiskCopy. If `proceed` cancels, remove the copy and return False."""
     copy = await in_thread(lambda: DiskCopy(source, target, quiet=quiet), undo=DiskCopy.discard)
     try:
         while await in_thread(copy.step):
@@ -88,13 +88,14 @@ async def copy_file(source: Path, target: Path, proceed: Proceed, *, quiet: bool
 
 
 class DiskCopy:
-    """One copy under way; blocking, and every method may raise OSError.
+    """A copy in progress. Every method blocks and may raise OSError.
 
-    A file system that can share blocks between files does so, which takes no time and no space;
-    elsewhere the data is copied and the holes stay holes. Bytes count allocated ones.
+    Uses a reflink, which takes no time or space, if the file system supports it. Otherwise the data
+    is copied and holes are preserved. Progress counts allocated bytes.
 
-    :param quiet: nobody may write the source. Otherwise only its parts count that stay as they are.
-    :raises BlixardError: RESOURCE_EXHAUSTED where the file system has too little room.
+    :param quiet: require that the source is not written. If False, only the parts of the source
+        that do not change are valid in the copy.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the file system has too little free space.
     """
 
     def __init__(self, source: Path, target: Path, *, quiet: bool = True) -> None:
@@ -123,9 +124,9 @@ class DiskCopy:
     def _begin(self) -> None:
         try:
             fcntl.ioctl(self._to, _FICLONE, self._from)
-        except OSError:  # another file system, or one that shares no blocks
-            room = os.fstatvfs(self._to)
-            free = room.f_bavail * room.f_frsize
+        except OSError:  # different file systems, or no reflink support
+            stats = os.fstatvfs(self._to)
+            free = stats.f_bavail * stats.f_frsize
             if free < self.total_bytes:
                 raise BlixardError(
                     Code.RESOURCE_EXHAUSTED,
@@ -137,7 +138,7 @@ class DiskCopy:
             self._offset, self.done_bytes = self._before.st_size, self.total_bytes
 
     def step(self) -> bool:
-        """Copy a slice; whether anything is left."""
+        """Copy one slice, and return whether more remains."""
         left = SLICE_BYTES
         while left > 0 and self._offset < self._before.st_size:
             if self._offset >= self._data_end and not self._find_data():
@@ -152,7 +153,7 @@ class DiskCopy:
         return self._offset < self._before.st_size
 
     def _find_data(self) -> bool:
-        """Go on to the next run of data; False where only a hole is left."""
+        """Seek to the next range of data. Return False if only a hole remains."""
         try:
             start = os.lseek(self._from, self._offset, os.SEEK_DATA)
             end = os.lseek(self._from, start, os.SEEK_HOLE)
@@ -175,7 +176,10 @@ class DiskCopy:
         return os.pwrite(self._to, os.pread(self._from, min(count, 1 << 20), at), at)
 
     def finish(self) -> None:
-        """Give the copy its name, durably. :raises BlixardError: CONFLICT for a changed source."""
+        """Commit the copy durably.
+
+        :raises BlixardError: CONFLICT if the source changed.
+        """
         now = self._source.stat()
         before = self._before
         if self._quiet and (now.st_ino, now.st_size, now.st_mtime_ns) != (
@@ -187,7 +191,7 @@ class DiskCopy:
         commit_partial(self._target)
 
     def discard(self) -> None:
-        """Close, and remove what is not finished; twice does no harm."""
+        """Close the files and remove an unfinished copy. Idempotent."""
         if self._from >= 0:
             partial_path(self._target).unlink(missing_ok=True)
             os.close(self._to)

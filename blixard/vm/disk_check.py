@@ -31,16 +31,16 @@ _DETAIL_CHARACTERS = 120
 
 
 def damaged(path: Path | str, problem: str) -> BlixardError:
-    """The error for a disk that is not read, because it failed its check."""
+    """Return the error for a disk that is not read because it failed its check."""
     return BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} {problem}")
 
 
 async def find_damage(path: Path, *, base_path: str = "", in_use: bool = False) -> str:
-    """What is wrong with the file, as the predicate of a sentence; '' if it is sound or missing.
+    """Describe the file's damage as the predicate of a sentence; '' if it is intact or missing.
 
     :param base_path: the image that the file must name as its base; '' accepts any.
     :param in_use: a guest has the file open, so only the header is checked.
-    :raises BlixardError: if the check could not run, which says nothing about the file.
+    :raises BlixardError: if the check could not run, which implies nothing about the file.
     """
     try:
         size, head = await in_thread(lambda: _size_and_head(path))
@@ -81,9 +81,9 @@ async def _table_damage(path: Path, size: int) -> str:
     )
     async with lent(path, sandbox) as fd:
         # -U takes no lock, so a qemu-nbd that is reading the file is no obstacle.
-        words = ("check", "-q", "-U", lone_qcow2(fd))
+        arguments = ("check", "-q", "-U", lone_qcow2(fd))
         try:
-            ended = await sandbox.run(QEMU_IMG, words, fds=(fd,), limits=limits)
+            ended = await sandbox.run(QEMU_IMG, arguments, fds=(fd,), limits=limits)
         except TimeoutError as error:
             why = f"{QEMU_IMG} did not finish checking {path} within {TIMEOUT_SECONDS} s"
             raise BlixardError(Code.UNAVAILABLE, why) from error
@@ -96,12 +96,14 @@ def _verdict(ended: Ended, *file_names: str) -> str:
     # Leaked clusters are normal after a crash and only waste space.
     if ended.status in {_SOUND, _LEAKS}:
         return ""
-    said = ended.errors.decode("utf-8", "replace").strip()
+    stderr = ended.errors.decode("utf-8", "replace").strip()
     for name in file_names:
-        said = said.replace(name, "the file")
-    blames_file = f"{QEMU_IMG}:" in said and not any(os.strerror(n) in said for n in _HOST_ERRORS)
+        stderr = stderr.replace(name, "the file")
+    blames_file = f"{QEMU_IMG}:" in stderr and not any(
+        os.strerror(n) in stderr for n in _HOST_ERRORS
+    )
     if ended.status == _CORRUPT or (ended.status == _INCOMPLETE and blames_file):
-        lines = said.splitlines() or ["no message"]
+        lines = stderr.splitlines() or ["no message"]
         detail = next((line for line in lines if line.startswith("ERROR")), lines[-1])
         return f"fails {QEMU_IMG} check ({detail[:_DETAIL_CHARACTERS]})"
-    raise failed(QEMU_IMG, ended.status, said)
+    raise failed(QEMU_IMG, ended.status, stderr)

@@ -1,4 +1,4 @@
-"""The contract of a guest's screen: a conversation in RFB, the protocol of VNC (RFC 6143)."""
+"""Defines access to a guest's display as a stream of RFB, the VNC protocol (RFC 6143)."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ from typing import Protocol
 
 
 class DisplayStream(Protocol):
-    """An open conversation with a guest's display. Nothing is interpreted, nothing is dropped.
+    """An open connection to a guest's display. Bytes are neither interpreted nor dropped.
 
-    Reading and writing may go on side by side; close it at the end. Several may be open at once:
-    the display's own rules say how viewers share it.
+    Reads and writes may run concurrently. The caller closes the stream. Several streams may be open
+    at once; the VNC server decides how viewers share the display.
     """
 
     async def read(self) -> bytes:
-        """What the display says next; b'' when it hung up, since the guest is off or it wanted to.
+        """Return the next bytes; b'' once the guest is off or the VNC server has disconnected.
 
-        A slow reader holds the display up, and not the guest.
+        A slow reader delays the display but not the guest.
         """
         ...
 
     async def write(self, data: bytes) -> None:
-        """Say something. Returns when there is room for more.
+        """Send bytes. Return when the stream can accept more.
 
-        Raises FAILED_PRECONDITION where the conversation has ended.
+        Raises FAILED_PRECONDITION if the connection has ended.
         """
         ...
 
     async def close(self) -> None:
-        """Hang up. Ends :meth:`read`. Harmless when repeated."""
+        """Disconnect, and end :meth:`read`. Idempotent."""
         ...
 
 
@@ -35,8 +35,8 @@ class Displays(Protocol):
     """The part of a backend that opens displays."""
 
     async def display(self, uuid: str) -> DisplayStream:
-        """A new conversation with the display of a domain that is on; the display speaks first.
+        """Connect to the display of an active domain. The server sends the first message.
 
-        Raises FAILED_PRECONDITION where the domain is off, or was started without a display.
+        Raises FAILED_PRECONDITION if the domain is off or was started without a display.
         """
         ...

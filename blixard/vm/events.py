@@ -1,7 +1,7 @@
-"""Level-triggered notices for one consumer: a set that is waited for, never a backlog.
+"""Queues level-triggered domain events for one consumer, merging duplicates.
 
-However slow the consumer, at most one notice per domain waits, so a storm of changes costs
-memory in proportion to the domains, not to the changes.
+At most one event per domain is pending, however slow the consumer is. Memory use therefore grows
+with the number of domains and not with the number of changes.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ class EventQueue:
         self._closed = False
 
     def put(self, event: Event) -> None:
-        """Add an event; one that still waits is not added twice. Ignored after close()."""
+        """Add an event unless it is already pending. Ignored after close()."""
         if self._closed:
             return
         if event.resync:
-            self._waiting.clear()  # looking at all of them includes each of them
+            self._waiting.clear()  # a resync covers every pending event
         if RESYNC not in self._waiting:
             self._waiting[event] = None
         self._changed.set()
 
     def close(self) -> None:
-        """End the iteration once what waits has been handed out."""
+        """End the iteration after the pending events have been delivered."""
         self._closed = True
         self._changed.set()
 

@@ -1,4 +1,4 @@
-"""Reckoning with parts of a disk. Pure. What is returned is in order and apart."""
+"""Provides set operations on disk extents. No I/O. Results are sorted and non-overlapping."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from blixard.vm.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Exte
 
 
 def total_bytes(extents: Iterable[Extent]) -> int:
-    """How much they hold, zeros included."""
+    """Return the total length of the extents, including zero extents."""
     return sum(extent.length for extent in extents)
 
 
 def joined(extents: Iterable[Extent]) -> list[Extent]:
-    """The same parts in the fewest extents. They may come in any order and overlap.
+    """Merge unsorted, possibly overlapping extents into as few extents as possible.
 
-    A part is zero only where no extent says that it has data.
+    A range is zero only if no extent marks it as data.
     """
     given = sorted(extent for extent in extents if extent.length > 0)
     data = _runs(extent for extent in given if not extent.zero)
@@ -24,24 +24,24 @@ def joined(extents: Iterable[Extent]) -> list[Extent]:
 
 
 def union(older: Iterable[Extent], newer: Iterable[Extent]) -> list[Extent]:
-    """All of both. Where they overlap, `newer` says whether a part is zero."""
+    """Return the union. Where extents overlap, `newer` decides whether the range is zero."""
     winning = joined(newer)
     return joined([*_cut_out(joined(older), winning), *winning])
 
 
 def without(extents: Iterable[Extent], gone: Iterable[Extent]) -> list[Extent]:
-    """What is left: of a reading that gave way, `without(to_read(...), done)` is still owed."""
+    """Subtract `gone`. After a preempted session, `without(to_read(...), done)` is pending."""
     return _cut_out(joined(extents), joined(gone))
 
 
 def within(extents: Iterable[Extent], bounds: Iterable[Extent]) -> list[Extent]:
-    """The parts of `extents` that lie in `bounds`."""
-    whole = joined(extents)
-    return _cut_out(whole, without(whole, bounds))
+    """Return the parts of `extents` that lie within `bounds`."""
+    merged = joined(extents)
+    return _cut_out(merged, without(merged, bounds))
 
 
 def in_blocks(extents: Iterable[Extent], size_bytes: int) -> list[Extent]:
-    """The whole blocks that they touch, of a disk of this size.
+    """Round the extents outward to block boundaries, within a disk of `size_bytes`.
 
     A block is zero only where all of it is known to be.
     """
@@ -62,14 +62,14 @@ def in_blocks(extents: Iterable[Extent], size_bytes: int) -> list[Extent]:
 
 
 def to_read(owed: Iterable[Extent], disk: DiskReader) -> list[Extent]:
-    """What makes a reader whole at this checkpoint, who owed that at the one named as `since`."""
+    """Return the extents to read at this checkpoint, given those still pending from `since`."""
     if not disk.incremental:
         return list(disk.extents)
     return in_blocks(union(owed, disk.extents), disk.size_bytes)
 
 
 def reads(extents: Iterable[Extent], most_bytes: int = READ_BYTES_MAX) -> Iterator[Extent]:
-    """Data cut at every multiple of `most_bytes`; zeros, which need no reading, are left whole."""
+    """Split data extents at multiples of `most_bytes`. Zero extents need no read or split."""
     for extent in extents:
         if extent.zero:
             yield extent
@@ -90,7 +90,7 @@ def _up(offset: int) -> int:
 
 
 def _runs(ordered: Iterable[Extent]) -> list[Extent]:
-    """Extents of one kind, with those made one that touch."""
+    """Merge adjacent and overlapping extents, which must be sorted and of one kind."""
     runs: list[Extent] = []
     for extent in ordered:
         if runs and extent.offset <= runs[-1].offset + runs[-1].length:
@@ -102,7 +102,7 @@ def _runs(ordered: Iterable[Extent]) -> list[Extent]:
 
 
 def _cut_out(extents: Sequence[Extent], holes: Sequence[Extent]) -> list[Extent]:
-    """Both are in order and apart."""
+    """Subtract `holes` from `extents`. Both must be sorted and non-overlapping."""
     left = []
     index = 0
     for extent in extents:

@@ -1,4 +1,4 @@
-"""Blocking file steps that survive a crash at any point; run them in a thread."""
+"""Provides crash-safe file operations. They block, so run them in a thread."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from pathlib import Path
 
 from blixard.model.errors import BlixardError, Code
 
-# Traversable, so that the hypervisor's own user reaches its files; not listable.
+# Traversable so that the hypervisor's user can reach its files, but not listable.
 DIRECTORY_MODE = 0o711
-# Guest disks and seeds hold other people's data and secrets.
+# Guest disks and seeds contain tenants' data and secrets.
 PRIVATE_MODE = 0o600
 PARTIAL_SUFFIX = ".partial"
 
@@ -21,7 +21,7 @@ _EXHAUSTED = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, 
 
 
 def partial_path(path: Path) -> Path:
-    """Where a file is made before it takes its name; the same each time, so none pile up."""
+    """Return the temporary path for `path`. It is fixed, so leftovers do not accumulate."""
     return path.with_name(path.name + PARTIAL_SUFFIX)
 
 
@@ -35,7 +35,7 @@ def fsync_path(path: Path) -> None:
 
 
 def commit_partial(path: Path) -> None:
-    """Give the finished partial file its name, durably; replaces what had the name."""
+    """Durably rename the finished partial file to `path`, replacing any existing file."""
     partial = partial_path(path)
     fsync_path(partial)
     partial.rename(path)
@@ -43,7 +43,7 @@ def commit_partial(path: Path) -> None:
 
 
 def write_private(path: Path, content: bytes) -> None:
-    """Replace the file's content as a whole, readable by its owner alone.
+    """Replace the file's content atomically. Only the owner can read the file.
 
     After a crash the file holds the old content or the new one.
     """
@@ -60,7 +60,7 @@ def write_private(path: Path, content: bytes) -> None:
 
 
 def make_directory(path: Path) -> bool:
-    """Make the directory (and its parents) traversable; True if it was not there."""
+    """Create the directory and its parents, and make it traversable. Return True if it is new."""
     try:
         path.mkdir(parents=True)
     except FileExistsError:
@@ -73,7 +73,7 @@ def make_directory(path: Path) -> bool:
 
 
 def remove_directory(path: Path) -> None:
-    """Remove the directory and all in it, durably; nothing to do if it is missing.
+    """Durably remove the directory and its content, if it exists.
 
     Raises FAILED_PRECONDITION if the path is a symbolic link or not a directory.
     """
@@ -87,7 +87,7 @@ def remove_directory(path: Path) -> None:
 
 
 def supports_direct_io(*paths: Path) -> bool:
-    """Whether every file can be opened past the page cache, which some file systems refuse."""
+    """Return whether every file can be opened with O_DIRECT, which some file systems reject."""
     for path in paths:
         try:
             os.close(os.open(path, os.O_RDONLY | os.O_DIRECT))
@@ -99,7 +99,7 @@ def supports_direct_io(*paths: Path) -> bool:
 
 
 def translate_os_error(error: OSError, doing: str) -> BlixardError:
-    """The BlixardError for a failed file operation; chain it to the cause."""
+    """Return the BlixardError for a failed file operation. The caller chains the cause."""
     code = Code.RESOURCE_EXHAUSTED if error.errno in _EXHAUSTED else Code.FAILED_PRECONDITION
     where = f" {error.filename}" if error.filename else ""
     return BlixardError(code, f"{doing}: {error.strerror or error}{where}")

@@ -1,4 +1,4 @@
-"""A root disk and its base as one image, written to an open file by qemu-img in its sandbox."""
+"""Merges a disk and its backing chain into one image, using qemu-img in a sandbox."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ POLL_SECONDS = 0.25
 CHAIN_MAX = 64
 _MESSAGE_CHARACTERS = 500
 _TABLES_BYTES = 1 << 30
-_SECONDS = 86_400  # `proceed` decides; this only bounds what nobody watches
+_SECONDS = 86_400  # only a backstop: `proceed` normally cancels the work
 _WORLD_READABLE = 0o004
 
 
@@ -38,32 +38,33 @@ async def flatten(
     own: bool = False,
     to: str = "qcow2",
 ) -> bool:
-    """Write a qcow2 image that stands alone to an empty file; False where told to stop.
+    """Write a standalone image, qcow2 by default, to an empty file. Return False if cancelled.
 
-    The file may be one without a name: it is reached as a descriptor, so that it goes with the
-    process, whatever ends that. So are the source and what it is based on: qemu-img opens these
-    files and no other, each in the format that is stated, never probed.
+    The target is passed as a descriptor, so it may be an unnamed file that disappears with the
+    process. The source and its backing files are passed as descriptors too. qemu-img opens only
+    these files, each in an explicit format that is never probed.
 
-    :param source: a disk that nobody writes.
-    :param size_bytes: what there is to do at most, as `proceed` is told it.
-    :param own: the disk is this node's: it is lent to the sandbox's user. A foreign domain's is
-        not, since a crash would leave it with another owner: then the limits alone hold.
-    :param to: the format to write in place of qcow2.
-    :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full; FAILED_PRECONDITION with
-        what qemu-img says, or where a file of the chain cannot be opened.
+    :param source: a disk that is not being written.
+    :param size_bytes: the upper bound of the work, reported to `proceed` as the total.
+    :param own: the disk belongs to this node, so the sandbox user temporarily owns it. A foreign
+        domain's disk keeps its owner, because a crash would leave the wrong owner; only the
+        resource limits then apply.
+    :param to: the output format.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
+        qemu-img's message, or if a file of the chain cannot be opened.
     """
     sandbox = image_sandbox() if own else Sandbox(None)
     async with AsyncExitStack() as stack:
         fds, image = await _chain(stack, source, format_, sandbox)
         await stack.enter_async_context(_given(fd, sandbox))
-        words = ("convert", "-q", "-O", to, f"json:{json.dumps(image)}", fd_path(fd))
+        arguments = ("convert", "-q", "-O", to, f"json:{json.dumps(image)}", fd_path(fd))
         limits = Limits(
             wall_seconds=_SECONDS,
             cpu_seconds=_SECONDS,
             file_bytes=size_bytes + size_bytes // 64 + _TABLES_BYTES,
         )
-        # The loop's own create_task: awaited on every path, so its failure is always seen.
-        run = sandbox.run(QEMU_IMG, words, fds=(*fds, fd), limits=limits)
+        # A plain create_task is safe here: every path awaits the task, so no failure is lost.
+        run = sandbox.run(QEMU_IMG, arguments, fds=(*fds, fd), limits=limits)
         work = asyncio.get_running_loop().create_task(run)
         try:
             while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:
@@ -74,13 +75,13 @@ async def flatten(
             work.cancel()
             await asyncio.wait({work})
     if ended.status:
-        said = ended.errors.decode("utf-8", "replace")
-        raise _failed(ended.status, said.replace(fd_path(fds[0]), str(source)))
+        stderr = ended.errors.decode("utf-8", "replace")
+        raise _failed(ended.status, stderr.replace(fd_path(fds[0]), str(source)))
     return True
 
 
 async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) -> None:
-    """As `flatten` for one of this node's disks or images, into a new file at `path`."""
+    """Flatten one of this node's disks or images into a new file at `path`."""
 
     async def proceed(_done_bytes: int, _total_bytes: int) -> bool:
         return True
@@ -99,7 +100,7 @@ async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) 
 async def _chain(
     stack: AsyncExitStack, path: Path, format_: str, sandbox: Sandbox
 ) -> tuple[tuple[int, ...], dict[str, object]]:
-    """Descriptors of a disk and of what it is based on, open in the stack, and QEMU's words."""
+    """Open a disk and its backing chain on `stack`. Return the descriptors and QEMU's options."""
     fds: list[int] = []
     formats: list[str] = []
     while len(fds) < CHAIN_MAX:
@@ -142,7 +143,7 @@ async def _opened(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
 
 @asynccontextmanager
 async def _given(fd: int, sandbox: Sandbox) -> AsyncIterator[None]:
-    """The target belongs to the sandbox's user in the block, which opens it anew."""
+    """Temporarily give the target file to the sandbox user, because qemu-img reopens it."""
     if sandbox.identity is None:
         yield
         return
@@ -172,7 +173,7 @@ def _unusable(path: Path, problem: str) -> BlixardError:
 
 def _failed(status: int, stderr: str) -> BlixardError:
     message = " ".join(stderr.split())[-_MESSAGE_CHARACTERS:]
-    # qemu-img prints strerror's text and nothing else a program could tell the cause by.
+    # qemu-img reports the cause only as strerror text.
     full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))
     return BlixardError(
         Code.RESOURCE_EXHAUSTED if full else Code.FAILED_PRECONDITION,

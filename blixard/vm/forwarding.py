@@ -1,7 +1,7 @@
-"""TCP ports of the host that lead to guests: the daemon listens, and passes the bytes on.
+"""Forwards TCP ports of the host to guests through a proxy in the daemon.
 
-It needs no right to the host's firewall so, and leaves nothing behind when it ends. A port that
-another program has is noticed, which a rule that rewrites addresses would take from it unseen.
+A userspace proxy needs no firewall privileges and leaves nothing behind when the daemon exits. It
+also detects a port that another program uses, which a NAT rule would take over silently.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from blixard.aiokit.tasks import spawn
 from blixard.model.forward import Forward
 
 CONNECTIONS_MAX = 256
-"""Through one port at once."""
+"""Maximum concurrent connections through one port."""
 ALL_CONNECTIONS_MAX = 4096
-"""Through all ports of a node: the daemon's descriptors are for its other work, too."""
+"""Maximum connections through all ports, so that the daemon keeps descriptors for other work."""
 CONNECT_SECONDS = 10.0
 
 _PIECE_BYTES = 64 * 1024
-_IDLE_SECONDS, _PROBE_SECONDS = 300, 30  # then TCP asks whether the other end is still there
+_IDLE_SECONDS, _PROBE_SECONDS = 300, 30  # TCP keepalive timing
 
 _log = logging.getLogger(__name__)
 
 
 class Route(NamedTuple):
-    """A forward of the VM with this UUID, to its guest's IPv4 address."""
+    """A port forward of the VM with this UUID, and the guest's IPv4 address."""
 
     uuid: str
     forward: Forward
@@ -44,10 +44,11 @@ class _Port(NamedTuple):
 
 
 class Forwarding:
-    """The open ports of one node.
+    """The forwarded ports of one node.
 
-    :param bridge: the host's interface on network nat. Connections to guests leave by it or not at
-        all: without it, the default route would take them to whoever has that address elsewhere.
+    :param bridge: the host's interface on the ``nat`` network. Connections to guests are bound to
+        it. Otherwise, if the bridge were missing, the default route could lead to another host with
+        the same address.
     """
 
     def __init__(self, bridge: str) -> None:
@@ -55,7 +56,7 @@ class Forwarding:
         self._ports: dict[Route, _Port] = {}
 
     async def keep(self, routes: Collection[Route]) -> dict[Route, str]:
-        """Have these open and no others, whose connections end; why some cannot be opened."""
+        """Listen on exactly these routes, closing all others. Return why any failed to open."""
         for route in self._ports.keys() - set(routes):
             await self._close(route)
         problems = {}
@@ -91,7 +92,7 @@ class Forwarding:
         self, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         port = self._ports.get(route)
-        total = sum(len(one.connections) for one in self._ports.values())
+        total = sum(len(open_port.connections) for open_port in self._ports.values())
         if port is None or len(port.connections) >= CONNECTIONS_MAX or total >= ALL_CONNECTIONS_MAX:
             writer.transport.abort()
             return
@@ -105,10 +106,10 @@ class Forwarding:
     ) -> None:
         guest = None
         try:
-            answers, guest = await self._connect(route)
+            guest_reader, guest = await self._connect(route)
             async with asyncio.TaskGroup() as group:
                 group.create_task(_pass_on(reader, guest))
-                group.create_task(_pass_on(answers, writer))
+                group.create_task(_pass_on(guest_reader, writer))
         except* OSError as errors:
             _log.debug("a connection by %s ends: %r", route.forward.listener, errors.exceptions)
         finally:
@@ -116,49 +117,49 @@ class Forwarding:
                 guest.transport.abort()
 
     async def _connect(self, route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        own = socket.socket()
+        sock = socket.socket()
         try:
-            own.setblocking(False)
-            own.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self._bridge.encode())
+            sock.setblocking(False)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self._bridge.encode())
             async with asyncio.timeout(CONNECT_SECONDS):
-                there = (route.address, route.forward.guest_port)
-                await asyncio.get_running_loop().sock_connect(own, there)
-            return await asyncio.open_connection(sock=own)
+                guest_address = (route.address, route.forward.guest_port)
+                await asyncio.get_running_loop().sock_connect(sock, guest_address)
+            return await asyncio.open_connection(sock=sock)
         except BaseException:
-            own.close()
+            sock.close()
             raise
 
 
 async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """One direction, to its end; the other one goes on. Returns when the kernel has all of it."""
+    """Copy one direction until EOF, then half-close. Return when the kernel has all the data."""
     _check_open(writer)
-    own = writer.get_extra_info("socket")
-    own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _IDLE_SECONDS)
-    own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_SECONDS)
-    own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    sock = writer.get_extra_info("socket")
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _IDLE_SECONDS)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_SECONDS)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     writer.transport.set_write_buffer_limits(0)
     while data := await reader.read(_PIECE_BYTES):
         _check_open(writer)
         writer.write(data)
         await writer.drain()
-        await asyncio.sleep(0)  # neither call above need wait, and the daemon has other work
+        await asyncio.sleep(0)  # yield to other tasks, because the calls above may never suspend
     _check_open(writer)
     writer.write_eof()
 
 
 def _check_open(writer: asyncio.StreamWriter) -> None:
-    """uvloop raises RuntimeError for a write to a connection that is lost."""
+    """Raise an OSError for a lost connection, where a write would raise RuntimeError in uvloop."""
     if writer.is_closing():
         raise ConnectionResetError
 
 
 def _why(error: OSError) -> str:
-    words = {
+    reasons = {
         errno.EADDRINUSE: "another program on the host has it",
         errno.EADDRNOTAVAIL: "the host does not have that address",
     }
-    return words.get(error.errno or 0) or os.strerror(error.errno or 0)
+    return reasons.get(error.errno or 0) or os.strerror(error.errno or 0)
 
 
 def _defect(error: BaseException) -> None:

@@ -25,14 +25,14 @@ class _Pause(NamedTuple):
 
 
 def why_slow(seconds: float) -> str:
-    """The complaint about a freeze that took so long; '' if that is acceptable."""
+    """Return the problem text for a freeze that took `seconds`; '' if that is acceptable."""
     if seconds <= SLOW_SECONDS:
         return ""
     return f"the guest agent took {seconds:.0f} s to freeze the file systems"
 
 
 class FreezeBackoff:
-    """Kept for each chain of each domain: trouble with replicas costs no backup its freeze.
+    """Tracks backoff per domain and chain, so replication problems do not affect backups.
 
     All times are seconds on one monotonic clock.
     """
@@ -41,7 +41,7 @@ class FreezeBackoff:
         self._pauses: dict[tuple[str, str], _Pause] = {}
 
     def why_paused(self, uuid: str, chain: str, now: float) -> str:
-        """Why the guest is not to be frozen now; '' if it may be."""
+        """Return why freezing is currently suspended; '' if the guest may be frozen."""
         pause = self._pauses.get((uuid, chain))
         return pause.reason if pause is not None and now < pause.until else ""
 

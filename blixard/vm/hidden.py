@@ -1,4 +1,4 @@
-"""Why a file that somebody names is not found: systemd may hide it from this process."""
+"""Explains why a file is not found when systemd's sandboxing hides it from this process."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _HOMES = ("/home", "/root", "/run/user")
 
 
 def why_missing(path: Path) -> str:
-    """The end of a sentence about a file that this process does not find. Blocks."""
+    """Return the end of a sentence that explains why `path` was not found. Blocks."""
     try:
         mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
     except OSError:
@@ -22,7 +22,7 @@ def why_missing(path: Path) -> str:
 
 
 def hidden_by(path: str, mountinfo: str) -> str:
-    """The setting of systemd.exec(5) that hides a path; '' where none does. Pure.
+    """Return the systemd.exec(5) setting that hides `path`, or ''. No I/O.
 
     :param mountinfo: as proc_pid_mountinfo(5) describes it.
     """

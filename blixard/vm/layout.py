@@ -1,22 +1,22 @@
-"""Where the files of a node's VMs lie. Nobody else joins these paths.
+"""Defines the paths of a node's VM files. No other module builds these paths.
 
 ::
 
     <data>/
-      vms/                     0711: QEMU runs under another uid, and passes through
-        <uuid>/                a VM's own, which goes with it
-          root.qcow2           its root disk: what differs from the image
-          seed.iso             what cloud-init reads
-          console.log          its serial log; and ``console.log.0`` ..., see services.console_log
-          nvram.fd             the variables of its UEFI firmware
-          nvram-secure.fd      the same with secure boot, which begin with the keys that it trusts
-          tpm.state            the state that its TPM came with, until the hypervisor has it
-        old-<id>/              what a VM had here when it was recovered elsewhere
+      vms/                     0711: QEMU runs under another uid and must traverse it
+        <uuid>/                a VM's directory, removed with the VM
+          root.qcow2           the root disk: an overlay on the image
+          seed.iso             the cloud-init seed
+          console.log          the serial log, rotated to ``console.log.0`` and so on;
+                               see blixard.services.console_log
+          nvram.fd             the UEFI variables; nvram-secure.fd with secure boot and its keys
+          tpm.state            the initial TPM state, until the hypervisor has taken it over
+        old-<id>/              the files that a VM left here when it failed over to another node
       volumes/
-        <uuid>.qcow2           a volume, which outlives the VMs that had it
-        old-<id>/<name>.qcow2  the volumes of such a VM
+        <uuid>.qcow2           a volume, which outlives the VMs that it was attached to
+        old-<id>/<name>.qcow2  the volumes that a VM left here when it failed over
       standby/
-        <uuid>/                the copy of another node's VM, see standby.index
+        <uuid>/                the replica of another node's VM; see blixard.standby.index
 
 """
 
@@ -26,7 +26,7 @@ from pathlib import Path
 
 
 class VmFiles:
-    """The files of one VM, whether they are there or not."""
+    """The paths of one VM's files, which need not exist."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -37,12 +37,12 @@ class VmFiles:
         self.tpm_state = directory / "tpm.state"
 
     def variables(self, *, secure_boot: bool) -> Path:
-        """Those of its UEFI firmware. Variables without keys would let any loader boot."""
+        """Return the UEFI variables' path. Secure boot has its own: keyless ones boot anything."""
         return self.directory / "nvram-secure.fd" if secure_boot else self.nvram
 
 
 class Layout:
-    """Paths beneath the data directory of a node; touches no disk."""
+    """Paths under a node's data directory. No I/O."""
 
     def __init__(self, data: Path) -> None:
         self.vms = data / "vms"
@@ -50,13 +50,13 @@ class Layout:
         self.standby = data / "standby"
 
     def vm(self, uuid: str) -> VmFiles:
-        """The files of a VM."""
+        """Return the paths of a VM's files."""
         return VmFiles(self.vms / uuid)
 
     def volume(self, uuid: str) -> Path:
-        """The file of a volume."""
+        """Return the path of a volume's file."""
         return self.volumes / f"{uuid}.qcow2"
 
     def old_disk(self, key: str) -> tuple[Path, Path]:
-        """The directories with the old files of a recovered VM, and with those of its volumes."""
+        """Return the directories for the files and the volumes that a failed-over VM left here."""
         return self.vms / f"old-{key}", self.volumes / f"old-{key}"

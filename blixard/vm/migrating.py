@@ -1,8 +1,8 @@
-"""The way of a running guest from one host to another: what each end's backend does for it.
+"""Defines the backend calls for the source and the target of a migration.
 
-Who drives it keeps the order: `receive` at the target, `send` at the source; then the right to run
-the VM moves, and only then the target lets the guest go on, by `start`. An arrival that is given up
-goes by `undefine`. Why it is so: docs/decisions/052-how-a-vm-moves.md.
+The caller keeps this order: `receive` on the target, `send` on the source, transfer of the run
+permit, and only then `start` on the target to resume the guest. `undefine` removes an abandoned
+incoming guest. See docs/decisions/052-how-a-vm-moves.md for the reasons.
 """
 
 from __future__ import annotations
@@ -24,19 +24,18 @@ UNRESPONSIVE = "process"
 
 
 class Berth(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a guest finds at the target what its definition names by place.
+    """The host-specific paths and networks that a guest's definition must use on the target.
 
-    :param directory: its own; the files in it have the names that they had.
-    :param base_path: the image that its root disk is built on.
-    :param cdrom_path: the disc in its CD-ROM drive; '' for none.
-    :param drivers_path: the same for its second drive.
-    :param volumes: the file of each volume, by the volume's name.
-    :param cards: what each of its network cards is on there, by the card's MAC: the kind of source,
-        as in libvirt's XML, and the source's name.
-    :param owner: whom the mark at its definition names there.
-    :param direct_io: whether its disks can be opened past the page cache there.
-    :param name: the domain's there, which may be a newer one than a running guest's here.
-    :param live: whether it comes as a running guest, or as the files of one that is off.
+    :param directory: the domain's directory. The files in it keep their names.
+    :param base_path: the base image of the root disk.
+    :param cdrom_path: the media in the CD-ROM drive; '' for none.
+    :param drivers_path: the media in the second CD-ROM drive; '' for none.
+    :param volumes: the file of each volume, by volume name.
+    :param cards: the source type (as in libvirt's XML) and source name of each NIC, by MAC address.
+    :param owner: the owner to record in the domain's metadata.
+    :param direct_io: whether the disks can be opened with O_DIRECT.
+    :param name: the domain's name, which may be newer than the running guest's name on the source.
+    :param live: True for a live migration, False for an offline migration.
     """
 
     name: str
@@ -52,11 +51,11 @@ class Berth(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Sockets(msgspec.Struct, frozen=True, kw_only=True):
-    """Unix sockets of one migration, as absolute paths that are the same on both hosts.
+    """The Unix sockets of one migration, as absolute paths that are the same on both hosts.
 
-    At the source something listens there that leads to the target: to its hypervisor's own socket
-    (`control`), to what the receiving guest listens on (`disks`, `memory`), and to its backend,
-    which takes in what no hypervisor moves (`files`).
+    On the source, a tunnel listens on each socket and forwards to the target: `control` to the
+    hypervisor's socket, `disks` and `memory` to the incoming guest's process, and `files` to the
+    backend, which receives the files that the hypervisor does not migrate.
     """
 
     control: str
@@ -66,17 +65,18 @@ class Sockets(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Stage(StrEnum):
-    """How far a guest that is sent has come."""
+    """The current phase of an outgoing migration."""
 
-    STARTING = "starting"  # the target starts a process for it
+    STARTING = "starting"  # the target is starting the guest's process
     DISKS = "disks"
     MEMORY = "memory"
-    SWITCHING = "switching"  # it stands still at the source
+    SWITCHING = "switching"  # the guest is paused on the source
 
 
 class Sent(msgspec.Struct, frozen=True, kw_only=True):
-    """What was sent so far, of which total. `downtime_ms` is what the hypervisor expects the guest
-    to stand still if it switched now; 0 where it does not know.
+    """The progress of an outgoing migration.
+
+    `downtime_ms` is the hypervisor's estimate of the downtime for a switchover now; 0 if unknown.
     """
 
     stage: Stage
@@ -87,12 +87,12 @@ class Sent(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Pace(msgspec.Struct, frozen=True, kw_only=True):
-    """How a guest is sent.
+    """The bandwidth and downtime limits of a migration.
 
-    :param mib_per_second: 0: as fast as it goes.
-    :param downtime_ms: how long it may stand still; 0: it does not switch now.
-    :param longest_ms: how far the backend raises that, in steps, for a guest that writes faster
-        than it is sent.
+    :param mib_per_second: the bandwidth limit; 0 for unlimited.
+    :param downtime_ms: the allowed downtime; 0 postpones the switchover.
+    :param longest_ms: the ceiling to which the backend gradually raises the allowed downtime if the
+        guest dirties memory faster than it is sent.
     """
 
     mib_per_second: int = 0
@@ -101,7 +101,7 @@ class Pace(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Migrating(Protocol):
-    """What a backend does to move a running guest. Errors as in :class:`Backend`."""
+    """The migration part of :class:`Backend`, whose rules on errors apply here too."""
 
     async def receive(
         self,
@@ -111,17 +111,16 @@ class Migrating(Protocol):
         *,
         live: bool = True,
     ) -> Berth:
-        """Make ready for the guest what a hypervisor does not bring along, and define nothing.
+        """Prepare everything that the hypervisor does not migrate. Do not define the domain.
 
-        That is its directory, new and empty disks of their exact sizes, the seed, the networks.
-        What an earlier attempt has left, a guest that stands here paused included, is removed
-        first: what an old disk holds would show through. Only a VM that may not run here is
-        received; one that runs is left alone, with FAILED_PRECONDITION.
+        This creates the directory, empty disks of the exact sizes, the seed and the networks.
+        Leftovers of an earlier attempt, including a paused guest, are removed first, because data
+        in an old disk would show through. Call this only for a VM that has no run permit here. A
+        running guest is left unchanged and causes FAILED_PRECONDITION.
 
-        :param domain: its root disk as large as the guest's is at the source.
-
-        :param volume_bytes: the virtual size of each volume, by its name.
-        :param live: False for a guest that is off: its disks come as they are.
+        :param domain: its root disk must have the same size as on the source.
+        :param volume_bytes: the virtual size of each volume, by name.
+        :param live: False for an offline migration, which copies the disk files unchanged.
         """
         ...
 
@@ -134,39 +133,41 @@ class Migrating(Protocol):
         pace: Pace,
         told: Callable[[Sent], None],
     ) -> bool:
-        """Move a guest, one that is on or one that is off as its berth says: True when it is gone
-        here, and complete there: paused, or off with its snapshots and the memory that was saved.
-        Its files here stay.
+        """Migrate a guest, live or offline as `berth` specifies. The source's files are kept.
 
-        False where `stop_sending` has ended it, as does a caller that is cancelled. After that and
-        after any error `recall` says where the guest is.
+        Returns True when the guest is gone from this host and complete on the target: either
+        paused, or off with its snapshots and saved memory.
 
-        :raises BlixardError: FAILED_PRECONDITION for a guest that cannot move live, UNAVAILABLE
-            for what may work another time.
+        Returns False if `stop_sending` aborted the migration. Cancelling the caller also aborts it.
+        After an abort or any error, use `recall` to find out where the guest is.
+
+        :raises BlixardError: FAILED_PRECONDITION if the guest cannot be live-migrated, UNAVAILABLE
+            for retryable failures.
         """
         ...
 
     async def set_pace(self, uuid: str, pace: Pace) -> None:
-        """Change the pace of a guest that is being sent. Ok where none is."""
+        """Change the limits of an outgoing migration, if one is running."""
         ...
 
     async def stop_sending(self, uuid: str) -> bool:
-        """Have a guest that is being sent stay here. False where it is too late, or none is."""
+        """Abort an outgoing migration. Return False if it is too late or none is running."""
         ...
 
     async def recall(self, uuid: str) -> bool:
-        """After a `send` that failed, or that nobody saw the end of: whether the guest is here.
+        """Return whether the guest is still here after a `send` that failed or was interrupted.
 
-        Waits until the hypervisor is done with it, and lets a guest go on that the attempt has
-        left paused. One that is off is here too. False: the target has the only copy.
+        Waits until the hypervisor has finished the job, and resumes a guest that the attempt left
+        paused. A stopped domain also counts as here. False means that only the target has the
+        guest.
 
-        Nothing may lead to the target any more. Raises `unresponsive` for a paused guest whose
-        process hangs: the hypervisor may still be about to give that guest up.
+        The tunnel to the target must already be closed. Raises `unresponsive` for a paused guest
+        whose process hangs, because the hypervisor may still be about to give that guest up.
         """
         ...
 
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
-        """Whether a guest that was received is complete, and does not run yet.
+        """Return whether an incoming guest is complete and not yet running.
 
         :param persist: also write to disk what so far exists only in the guest's memory: the UEFI
             variables. That delays the resume, because libvirt recompiles the AppArmor profile.
@@ -174,21 +175,21 @@ class Migrating(Protocol):
         ...
 
     async def why_not_live(self, uuid: str) -> str:
-        """Why a guest that is on cannot move while it runs, in words; '' where it can.
+        """Return why an active guest cannot be live-migrated; '' if it can.
 
-        Raises `unresponsive` for a guest whose process hangs, which cannot shut down either.
+        Raises `unresponsive` if the guest's process hangs, because it cannot shut down either.
         """
         ...
 
 
 def unresponsive(why: str) -> BlixardError:
-    """The error for a guest whose process hangs; `why` says how that shows."""
+    """Return the error for a guest whose process hangs. `why` describes the symptom."""
     message = f"{why}: get the process running again, or stop the VM with --force"
     return BlixardError(Code.FAILED_PRECONDITION, message, field=UNRESPONSIVE)
 
 
 def runs_here(uuid: str) -> BlixardError:
-    """Why a guest is not received: whatever somebody thinks, it is no remnant."""
+    """Return the error for receiving a guest that is running here and so is not a leftover."""
     return BlixardError(
         Code.FAILED_PRECONDITION, f"domain {uuid} runs on this host, and cannot be received"
     )

@@ -1,8 +1,8 @@
-"""Where the sockets of a migration lie, and their directory at the target.
+"""Names the sockets of a migration and manages their directory on the target.
 
-The names are those that AppArmor's profile of a guest allows (libvirt's virt-aa-helper writes
-``/run/libvirt/**/*.tunnelmigrate.dest.NAME rw`` into it), so that no host needs a rule of its own.
-A Unix socket's path has at most 107 bytes, which the longest name of a domain just leaves room for.
+The names match a rule in every guest's AppArmor profile (libvirt's virt-aa-helper writes
+``/run/libvirt/**/*.tunnelmigrate.dest.NAME rw``), so hosts need no extra rule. A Unix socket path
+is limited to 107 bytes, which is just enough for the longest domain name.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _MODE = 0o700
 
 
 def sockets_of(name: str, operation: str) -> Sockets:
-    """The sockets of an operation that moves the domain with this name. Pure.
+    """Return the socket paths for a migration. No I/O.
 
-    :param name: the domain's at the target.
-    :param operation: its id, of any length.
+    :param name: the domain's name on the target.
+    :param operation: the operation's ID, of any length.
     """
     check_name(name)
     key = b32encode(sha256(operation.encode()).digest()).decode().lower()[:_KEY_CHARACTERS]
@@ -42,7 +42,7 @@ def sockets_of(name: str, operation: str) -> Sockets:
 
 
 def make_directory(sockets: Sockets, *, uid: int, gid: int) -> None:
-    """The target's directory, new and empty: the guest's process, run by `uid`, listens in it."""
+    """Create an empty directory on the target in which QEMU, running as `uid`, can listen."""
     remove(sockets)
     directory = _directory(sockets)
     try:
@@ -53,9 +53,7 @@ def make_directory(sockets: Sockets, *, uid: int, gid: int) -> None:
 
 
 def remove(sockets: Sockets) -> None:
-    """Remove the sockets and their directory; ok where they are gone. QEMU leaves its own after a
-    migration that failed.
-    """
+    """Remove the sockets and their directory, if any. QEMU leaves sockets after a failure."""
     directory = _directory(sockets)
     try:
         with suppress(FileNotFoundError):
@@ -67,7 +65,7 @@ def remove(sockets: Sockets) -> None:
 
 
 def _directory(sockets: Sockets) -> Path:
-    """The one directory of them all; nothing that `sockets_of` did not name is touched."""
+    """Return the sockets' common directory. Reject paths that are not from `sockets_of`."""
     directory = Path(sockets.control).parent
     others = (sockets.disks, sockets.memory, sockets.files)
     if {Path(path).parent for path in others} != {directory} or not directory.name.startswith(

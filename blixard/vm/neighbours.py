@@ -1,7 +1,7 @@
-"""The host's neighbour table: which IP addresses answer under which MAC, by rtnetlink(7).
+"""Reads the host's neighbour table, which maps MAC to IP addresses, through rtnetlink(7).
 
-The kernel fills it from ARP and neighbour discovery, so an address is there once the host and the
-guest have spoken to each other. Nothing is sent into a network here.
+The kernel fills the table from ARP and neighbour discovery, so an address appears once the host and
+the guest have exchanged packets. This module sends no network traffic.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _DONE, _ERROR = 3, 2  # linux/netlink.h
 _REQUEST_DUMP = 0x301  # NLM_F_REQUEST | NLM_F_DUMP
 _GROUP = 1 << 2  # RTMGRP_NEIGH
 _DST, _LLADDR = 1, 2  # NDA_*, linux/neighbour.h
-# NUD_REACHABLE, STALE, DELAY, PROBE and PERMANENT: there is, or was a moment ago, an answer.
+# NUD_REACHABLE, STALE, DELAY, PROBE and PERMANENT: the neighbour responds or recently did.
 _ANSWERS = 0x02 | 0x04 | 0x08 | 0x10 | 0x80
 _HEADER = struct.Struct("=IHHII")  # nlmsghdr: length, type, flags, sequence, port
 _NDMSG = struct.Struct("=BxxxiHBB")  # family, interface, state, flags, type
@@ -29,14 +29,17 @@ _MAC_BYTES, _ADDRESS_BYTES = 6, {4, 16}
 
 
 class Neighbour(NamedTuple):
-    """One entry: a MAC in lower case, and an address that answers under it."""
+    """A table entry: a lower-case MAC address and one of its IP addresses."""
 
     mac: str
     address: str
 
 
 def neighbours() -> dict[str, tuple[str, ...]]:
-    """The addresses of each MAC, sorted. Blocks for a moment. :raises OSError: on failure."""
+    """Return each MAC's sorted addresses. Blocks briefly.
+
+    :raises OSError: on failure.
+    """
     found: dict[str, set[str]] = {}
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as netlink:
         netlink.settimeout(_PATIENCE_SECONDS)
@@ -52,7 +55,7 @@ def neighbours() -> dict[str, tuple[str, ...]]:
 
 
 def entries(data: bytes) -> Iterator[Neighbour]:
-    """The entries in what the kernel sent that have a MAC and an address worth telling. Pure."""
+    """Yield the entries of netlink messages that have a MAC and a usable IP address. No I/O."""
     for kind, body in _messages(data):
         if kind not in {_NEWNEIGH, _DELNEIGH} or len(body) < _NDMSG.size:
             continue
@@ -89,9 +92,9 @@ def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 class NeighbourWatch:
-    """Tells the MAC of each entry that changes, on the event loop, until closed.
+    """Reports the MAC address of each changed entry on the event loop, until closed.
 
-    :param changed: called with a MAC; or with '' when some changes were lost.
+    :param changed: called with a MAC address, or with '' if notifications were lost.
     """
 
     def __init__(self, changed: Callable[[str], None]) -> None:
@@ -99,7 +102,10 @@ class NeighbourWatch:
         self._socket: socket.socket | None = None
 
     def open(self) -> None:
-        """Start. :raises OSError: where the host does not let us."""
+        """Start watching.
+
+        :raises OSError: if the host does not permit it.
+        """
         netlink = socket.socket(
             socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
         )
@@ -112,7 +118,7 @@ class NeighbourWatch:
         self._socket = netlink
 
     def close(self) -> None:
-        """Stop. Ok when not open."""
+        """Stop watching. Idempotent."""
         netlink, self._socket = self._socket, None
         if netlink is not None:
             asyncio.get_running_loop().remove_reader(netlink.fileno())
@@ -124,7 +130,7 @@ class NeighbourWatch:
             data = self._socket.recv(_BUFFER_BYTES)
         except BlockingIOError:
             return
-        except OSError:  # ENOBUFS: the kernel had more to tell than there was room for
+        except OSError:  # ENOBUFS: the receive buffer overflowed and notifications were lost
             self._changed("")
             return
         for mac in sorted({entry.mac for entry in entries(data)}):

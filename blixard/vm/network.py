@@ -1,8 +1,8 @@
-"""What is known of a guest's address from the network it is on."""
+"""Defines the address that a guest gets on QEMU's user-mode network."""
 
 from __future__ import annotations
 
-# QEMU, "Network emulation", user mode: the built-in DHCP server hands out addresses from
-# 10.0.2.15, and each guest has a network of its own, so a guest with one card gets this one.
-# A guest that ignores DHCP may have another; nothing outside could reach it either way.
+# QEMU, "Network emulation", user mode: the built-in DHCP server assigns addresses from 10.0.2.15.
+# Each guest has a private network, so a guest with one NIC gets this address. A guest that ignores
+# DHCP may have another address, but is unreachable from outside either way.
 USER_NETWORK_ADDRESS = "10.0.2.15"

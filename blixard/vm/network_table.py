@@ -1,4 +1,4 @@
-"""The networks that a node offers to its guests, and what is behind each."""
+"""Lists the networks that a node offers to guests, and the bridge behind each network."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ __all__ = ["BUILT_IN_ALONE", "NAT_NETWORK", "USER_NETWORK", "NetworkTable"]
 
 
 class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
-    """What :class:`blixard.vm.backend.Nic` can name.
+    """The networks that a :class:`blixard.vm.backend.Nic` can refer to.
 
     :param bridges: name of a configured network -> name of the host's bridge.
     :param nat_name: name of the libvirt network behind ``nat``, and of its bridge: at most 15
@@ -35,19 +35,19 @@ BUILT_IN_ALONE = NetworkTable()
 
 
 def colliding_route(subnet: str, own_interface: str, routes: str) -> str:
-    """The first IPv4 route of the host that overlaps a subnet, as ``10.0.0.0/8 dev eth0``; or ''.
+    """Return the first host route that overlaps `subnet`, as ``10.0.0.0/8 dev eth0``; or ''.
 
     The default route overlaps everything and does not count, nor do routes of `own_interface`.
 
     :param routes: the text of /proc/net/route (proc(5)): addresses as little-endian hexadecimals.
     """
-    ours = ipaddress.IPv4Network(subnet)
+    guest_network = ipaddress.IPv4Network(subnet)
     for line in routes.splitlines()[1:]:
         interface, destination, *rest = line.split()
         if interface == own_interface:
             continue
         network = ipaddress.IPv4Network((_address(destination), _address(rest[5])))
-        if network.prefixlen and network.overlaps(ours):
+        if network.prefixlen and network.overlaps(guest_network):
             return f"{network} dev {interface}"
     return ""
 

@@ -1,6 +1,7 @@
-"""The disks that a recovered VM had on this host, out of everybody's way. Every function blocks.
+"""Sets aside the disks that a VM left on this host when it failed over. Every function blocks.
 
-Nothing is copied: each is renamed within its own directory, which may be a file system of its own.
+Nothing is copied. Each disk is renamed within its own directory tree, which may be a separate file
+system.
 """
 
 from __future__ import annotations
@@ -17,25 +18,25 @@ _BLOCK = 512  # the unit of st_blocks, whatever the file system's is
 
 
 class Kept(NamedTuple):
-    """The files of the disks, and what they take with all that lies beside them."""
+    """The paths of the kept disks, and the space used by all files in their directories."""
 
     paths: tuple[str, ...]
     size_bytes: int
 
 
 def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -> Kept:
-    """Durably, and again after a crash. Where no disk is left, nothing is kept.
+    """Durably set the disks aside. Safe to repeat after a crash. Without a disk, keep nothing.
 
-    :param volumes: the name of each, by its UUID.
+    :param volumes: the name of each volume, by UUID.
     """
-    own, beside = layout.old_disk(key)
+    vm_directory, volume_directory = layout.old_disk(key)
     with _errors("setting old disks aside"):
-        _rename(layout.vm(uuid).directory, own)
+        _rename(layout.vm(uuid).directory, vm_directory)
         for volume, name in volumes.items():
             if layout.volume(volume).exists():
-                make_directory(beside)
-                _rename(layout.volume(volume), beside / f"{name}.qcow2")
-        files = [*sorted(own.glob("*")), *sorted(beside.glob("*"))]
+                make_directory(volume_directory)
+                _rename(layout.volume(volume), volume_directory / f"{name}.qcow2")
+        files = [*sorted(vm_directory.glob("*")), *sorted(volume_directory.glob("*"))]
         paths = tuple(str(path) for path in files if path.suffix == ".qcow2")
         if not paths:
             remove(layout, key)
@@ -44,14 +45,14 @@ def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -
 
 
 def remove(layout: Layout, key: str) -> None:
-    """Durably; ok where nothing is there."""
+    """Durably remove the disks that were set aside under `key`, if any."""
     with _errors("removing old disks"):
         for directory in layout.old_disk(key):
             remove_directory(directory)
 
 
 def _rename(source: Path, place: Path) -> None:
-    """Never over what is there: `rename` refuses that for a directory with files alone."""
+    """Rename without overwriting; rename(2) protects only non-empty directories."""
     if source.exists():
         if place.exists():
             raise FileExistsError(0, "something is in the way:", str(place))

@@ -1,4 +1,4 @@
-"""What the disks of a clone are copied from: a part of the backend contract."""
+"""Defines the source of a clone's disks, as part of the backend contract."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import msgspec
 class Original(msgspec.Struct, frozen=True, kw_only=True):
     """A domain whose disks are copied.
 
-    :param snapshot: the one whose disks are meant; '' for the disks as they are.
-    :param volumes: the path of each of its volumes that is copied -> the path of the copy.
-    :param spare_bytes: how much of the file system has to stay free.
+    :param snapshot: the snapshot to copy from; '' for the current disks.
+    :param volumes: maps the path of each volume to copy to the path of its copy.
+    :param spare_bytes: the space that must stay free in the file system.
     """
 
     uuid: str

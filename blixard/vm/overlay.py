@@ -1,9 +1,9 @@
-"""Making and growing a domain's root disk: a qcow2 overlay on a cached base image.
+"""Creates and grows a domain's root disk: a qcow2 overlay on a cached base image.
 
-The backing format is always written into the overlay: QEMU would otherwise probe the base's
-content, and a guest that can write a raw base's first bytes could point it at any file.
+The backing format is always written into the overlay. Otherwise QEMU would probe the base, and a
+guest that can write the first bytes of a raw base could make QEMU open any file.
 
-qemu-img opens the overlay and never its base: what it needs to know of that is checked here.
+qemu-img opens only the overlay, so this module checks the base itself.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ async def ensure_overlay(
     timeout_seconds: float = TIMEOUT_SECONDS,
     sandbox: Sandbox | None = None,
 ) -> bool:
-    """Make the overlay unless it is there; True if it was made.
+    """Create the overlay unless it exists. Return True if it was created.
 
-    The file appears whole or not at all, readable by its owner alone, and is durable on return.
+    The file appears atomically, is readable only by its owner, and is durable on return. An
+    existing overlay holds guest data and is never replaced, even if it is smaller than requested.
 
-    Raises FAILED_PRECONDITION if the base is missing, malformed or larger than the overlay, or
-    if an existing overlay has another base or base format, or is longer: it holds a guest's data
-    and is never replaced; a shorter one is kept. RESOURCE_EXHAUSTED when the disk is full,
-    UNAVAILABLE when qemu-img did not finish in time.
+    Raises FAILED_PRECONDITION if the base is missing, malformed or larger than the overlay, or if
+    an existing overlay is larger or has another base or base format. Raises RESOURCE_EXHAUSTED if
+    the disk is full, and UNAVAILABLE if qemu-img times out.
     """
     if await asyncio.to_thread(inspect_overlay, overlay):
         return False
     path = Path(overlay.path)
     partial = partial_path(path)
     try:
-        # -u: the base is not opened. It is foreign, and check_base has seen what matters.
+        # -u: do not open the base. It is untrusted, and check_base has already checked it.
         base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
         await create_qcow2(
             partial,
@@ -59,7 +59,7 @@ async def ensure_overlay(
 
 
 def inspect_overlay(overlay: Overlay) -> bool:
-    """Whether the overlay is there; raises FAILED_PRECONDITION as `ensure_overlay`."""
+    """Return whether the overlay exists. Raises FAILED_PRECONDITION like `ensure_overlay`."""
     check_base(overlay)
     existing = read_header(Path(overlay.path))
     if existing is not None:
@@ -75,7 +75,7 @@ async def grow_overlay(
     timeout_seconds: float = TIMEOUT_SECONDS,
     sandbox: Sandbox | None = None,
 ) -> None:
-    """Make the overlay of a guest that is off so long; durable on return.
+    """Durably grow the overlay of a stopped guest to `size_bytes`.
 
     QEMU enlarges its tables first and writes the size into the header last, so whatever ends it
     early leaves an image of the old size.
@@ -92,7 +92,7 @@ async def grow_overlay(
 
 
 def read_header(path: Path) -> Qcow2Header | None:
-    """The qcow2 header of a file; None if there is no such file.
+    """Return the qcow2 header of a file; None if the file does not exist.
 
     Raises FAILED_PRECONDITION if the file is not a qcow2 image.
     """
@@ -108,7 +108,7 @@ def read_header(path: Path) -> Qcow2Header | None:
 
 
 def check_base(overlay: Overlay) -> None:
-    """Raises FAILED_PRECONDITION unless the base fits under the overlay and stands alone."""
+    """Raise FAILED_PRECONDITION unless the base is standalone and no larger than the overlay."""
     base = Path(overlay.base_path)
     if not base.is_file():
         raise _unusable(overlay, "is missing or not a regular file")
@@ -130,8 +130,8 @@ def check_base(overlay: Overlay) -> None:
 
 
 def check_existing(overlay: Overlay, header: Qcow2Header) -> None:
-    """Raises FAILED_PRECONDITION unless the existing overlay is the one described."""
-    # A shorter one is on its way to its new size.
+    """Raise FAILED_PRECONDITION unless the existing file matches `overlay`."""
+    # A smaller overlay is accepted, because it is about to be grown.
     size_bytes = max(header.size_bytes, overlay.size_bytes)
     for field, found, wanted in (
         ("base_path", header.backing_path, overlay.base_path),

@@ -1,8 +1,8 @@
-"""The files of a VM that is off on their way to another host, over one connected socket.
+"""Transfers the files of a stopped VM to another host over one connected socket.
 
-A letter goes first, which says what comes; then each file, without its holes; then the target's
-answer, once it can go on with them. Who carries the socket sees to secrecy and to silent peers.
-Everything blocks. Whoever shuts the socket down ends it.
+The source sends a manifest (`Letter`), then each file without its holes. The target replies once it
+has accepted the files. The tunnel that carries the socket provides encryption and detects dead
+peers. Every function blocks; shut the socket down to abort a transfer.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from blixard.vm.files import PRIVATE_MODE, fsync_path, translate_os_error
 
 LETTER_BYTES_MAX = 64 << 20
 SLICE_BYTES = 4 << 20
-"""What is sent between two looks at whether to go on."""
+"""The amount sent between two checks for cancellation."""
 _BUFFER_BYTES = 1 << 20
 _LENGTH = struct.Struct(">Q")
 _RUN = struct.Struct(">QQ")  # offset and length of data; length 0 ends the file
 _MIB = 1 << 20
 
 Going = Callable[[int, int], bool]
-"""Told the bytes done and the bytes in all; False ends the work."""
+"""Progress callback, given the bytes done and the total. False cancels the transfer."""
 
 
 class Packed(msgspec.Struct, frozen=True):
-    """A file: by which name both ends know it, and its size.
+    """A manifest entry: the name that both ends use for a file, and the file's size.
 
-    :param same_as: the name of one before it that is the same file by another path.
+    :param same_as: the name of an earlier entry of which this file is a hard link.
     """
 
     name: str
@@ -45,96 +45,96 @@ class Packed(msgspec.Struct, frozen=True):
 
 
 class Letter(msgspec.Struct, frozen=True, kw_only=True):
-    """What comes. `notes` are the backend's own."""
+    """The manifest of a transfer. `notes` is opaque data for the backend."""
 
     files: tuple[Packed, ...]
     notes: bytes = b""
 
 
 class _Answer(msgspec.Struct, frozen=True, kw_only=True):
-    """`code` '' : all of it is there and durable."""
+    """The target's reply. An empty `code` means that all files are stored durably."""
 
     code: str = ""
     message: str = ""
 
 
 def send(
-    way: socket.socket,
+    connection: socket.socket,
     files: Mapping[str, Path],
     notes: bytes,
     *,
     going: Going,
     bytes_per_second: int = 0,
 ) -> bool:
-    """Send files, and wait until the target has them; False where `going` ended it.
+    """Send files and wait for the target's reply. Return False if `going` cancelled.
 
-    :raises BlixardError: UNAVAILABLE where the way is cut, else what the target says.
+    :raises BlixardError: UNAVAILABLE if the connection is lost, or the target's error.
     """
     letter = Letter(files=_packed(files), notes=notes)
-    alone = [packed for packed in letter.files if not packed.same_as]
-    total = sum(_allocated(files[packed.name]) for packed in alone)
+    unique_files = [packed for packed in letter.files if not packed.same_as]
+    total = sum(_allocated(files[packed.name]) for packed in unique_files)
     done, begun = 0, time.monotonic()
     try:
-        _put(way, msgspec.msgpack.encode(letter))
-        for packed in alone:
+        _put(connection, msgspec.msgpack.encode(letter))
+        for packed in unique_files:
             with files[packed.name].open("rb") as file:
                 for offset, length in _slices(file.fileno(), packed.size_bytes):
                     if not going(done, max(total, done)):
                         return False
-                    if _is_answered(way):  # it cannot take them
-                        return _heed(way)
-                    way.sendall(_RUN.pack(offset, length))
-                    _send_run(way, file.fileno(), offset, length)
+                    if _is_answered(connection):  # an early reply is an error
+                        return _heed(connection)
+                    connection.sendall(_RUN.pack(offset, length))
+                    _send_run(connection, file.fileno(), offset, length)
                     done += length
                     if bytes_per_second:
                         time.sleep(max(0.0, begun + done / bytes_per_second - time.monotonic()))
-            way.sendall(_RUN.pack(0, 0))
-        return _heed(way) and going(done, done)
+            connection.sendall(_RUN.pack(0, 0))
+        return _heed(connection) and going(done, done)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
         raise _cut(error) from error
 
 
-def take(way: socket.socket, place: Callable[[str], Path]) -> Letter:
-    """Take files in; they are durable on return, and the source waits for `answer`.
+def take(connection: socket.socket, place: Callable[[str], Path]) -> Letter:
+    """Receive files and store them durably. The source then waits for `answer`.
 
-    :param place: where a file goes, by its name; raises BlixardError for one that has no place.
-    :raises BlixardError: why not all is there.
+    :param place: returns the path for a file name; raises BlixardError for an unexpected name.
+    :raises BlixardError: if the transfer is incomplete.
     """
     try:
-        letter = msgspec.msgpack.decode(_get(way), type=Letter)
+        letter = msgspec.msgpack.decode(_get(connection), type=Letter)
         for packed in letter.files:
             if packed.same_as:
                 _link(place(packed.same_as), place(packed.name))
             else:
-                _write(way, place(packed.name), packed.size_bytes)
+                _write(connection, place(packed.name), packed.size_bytes)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
         raise _cut(error) from error
     return letter
 
 
-def answer(way: socket.socket, problem: BlixardError | None) -> None:
-    """Tell the source what became of its files, and wait until it has hung up."""
-    said = _Answer()
+def answer(connection: socket.socket, problem: BlixardError | None) -> None:
+    """Send the result to the source, and wait until the source disconnects."""
+    reply = _Answer()
     if problem is not None:
-        said = _Answer(code=problem.code.value, message=problem.message)
+        reply = _Answer(code=problem.code.value, message=problem.message)
     try:
-        _put(way, msgspec.msgpack.encode(said))
-        while way.recv(_BUFFER_BYTES):
-            pass  # what was under way already
+        _put(connection, msgspec.msgpack.encode(reply))
+        while connection.recv(_BUFFER_BYTES):
+            pass  # discard data that was already in flight
     except OSError as error:
         raise _cut(error) from error
 
 
-def _is_answered(way: socket.socket) -> bool:
+def _is_answered(connection: socket.socket) -> bool:
     poll = select.poll()
-    poll.register(way, select.POLLIN)
+    poll.register(connection, select.POLLIN)
     return bool(poll.poll(0))
 
 
-def _heed(way: socket.socket) -> bool:
-    said = msgspec.msgpack.decode(_get(way), type=_Answer)
-    if said.code:
-        raise BlixardError(Code(said.code), f"the target says: {said.message}")
+def _heed(connection: socket.socket) -> bool:
+    reply = msgspec.msgpack.decode(_get(connection), type=_Answer)
+    if reply.code:
+        raise BlixardError(Code(reply.code), f"the target says: {reply.message}")
     return True
 
 
@@ -156,8 +156,8 @@ def _link(file: Path, other: Path) -> None:
         raise translate_os_error(error, f"linking {other}") from error
 
 
-def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
-    """Make a file anew. A full disk is told to the source, which would else see a cut way."""
+def _write(connection: socket.socket, path: Path, size_bytes: int) -> None:
+    """Receive one file. Translate disk errors, so they do not look like a lost connection."""
     buffer = memoryview(bytearray(_BUFFER_BYTES))
     try:
         path.unlink(missing_ok=True)
@@ -167,13 +167,13 @@ def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
     try:
         os.ftruncate(fd, size_bytes)
         while True:
-            offset, left = _RUN.unpack(_exactly(way, _RUN.size))
+            offset, left = _RUN.unpack(_exactly(connection, _RUN.size))
             if not left:
                 break
             if offset + left > size_bytes:
                 raise BlixardError(Code.INVALID_ARGUMENT, f"{path.name} is longer than was said")
             while left:
-                count = way.recv_into(buffer, min(left, len(buffer)))
+                count = connection.recv_into(buffer, min(left, len(buffer)))
                 if not count:
                     raise EOFError("in the middle of a file")
                 _pwrite(fd, buffer[:count], offset, path)
@@ -194,7 +194,7 @@ def _pwrite(fd: int, data: memoryview, offset: int, path: Path) -> None:
 
 
 def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:
-    """The runs of data in a file, none longer than a slice."""
+    """Yield the offset and length of a file's data ranges, each at most SLICE_BYTES long."""
     end = 0
     while end < size_bytes:
         try:
@@ -208,29 +208,29 @@ def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:
             yield offset, min(SLICE_BYTES, end - offset)
 
 
-def _send_run(way: socket.socket, fd: int, offset: int, length: int) -> None:
+def _send_run(connection: socket.socket, fd: int, offset: int, length: int) -> None:
     while length:
-        count = os.sendfile(way.fileno(), fd, offset, length)
+        count = os.sendfile(connection.fileno(), fd, offset, length)
         if not count:
             raise EOFError("a file became shorter while it was sent")
         offset, length = offset + count, length - count
 
 
-def _put(way: socket.socket, message: bytes) -> None:
-    way.sendall(_LENGTH.pack(len(message)) + message)
+def _put(connection: socket.socket, message: bytes) -> None:
+    connection.sendall(_LENGTH.pack(len(message)) + message)
 
 
-def _get(way: socket.socket) -> bytes:
-    (length,) = _LENGTH.unpack(_exactly(way, _LENGTH.size))
+def _get(connection: socket.socket) -> bytes:
+    (length,) = _LENGTH.unpack(_exactly(connection, _LENGTH.size))
     if length > LETTER_BYTES_MAX:
         raise EOFError(f"a letter of {length} bytes")
-    return _exactly(way, length)
+    return _exactly(connection, length)
 
 
-def _exactly(way: socket.socket, count: int) -> bytes:
+def _exactly(connection: socket.socket, count: int) -> bytes:
     data = bytearray()
     while len(data) < count:
-        part = way.recv(min(count - len(data), _BUFFER_BYTES))
+        part = connection.recv(min(count - len(data), _BUFFER_BYTES))
         if not part:
             raise EOFError("the other end has hung up")
         data += part

@@ -1,4 +1,4 @@
-"""A file that is filled first, and gets its name when it is wanted. Every method blocks."""
+"""Provides a file that is written first and gets its name later. Every method blocks."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from blixard.vm.files import PRIVATE_MODE, commit_partial, fsync_path, make_dire
 
 
 class PendingFile:
-    """Until `publish` it has no name, and goes with the process, whatever ends that.
+    """A file that is unnamed until `publish`, and so disappears if the process exits first.
 
-    Where the file system has no such files (NFS), it has that of a partial one. Raises OSError.
+    File systems without O_TMPFILE (NFS) get a partial file instead. Methods raise OSError.
     """
 
     def __init__(self, path: Path) -> None:
@@ -33,18 +33,18 @@ class PendingFile:
         os.fsync(self.fd)
 
     def publish(self) -> None:
-        """Give it its name, durably; after `flush`."""
+        """Durably link the file at its path. Call `flush` first."""
         if not self._nameless:
             commit_partial(self.path)
             return
         directory = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
-        try:  # with a directory Python calls linkat(2), which alone follows the link in /proc
+        try:  # with a dir_fd Python calls linkat(2); link(2) would not follow the /proc link
             os.link(f"/proc/self/fd/{self.fd}", self.path.name, dst_dir_fd=directory)
         finally:
             os.close(directory)
         fsync_path(self.path.parent)
 
     def close(self) -> None:
-        """What was not published is gone."""
+        """Close the file, discarding it unless it was published."""
         os.close(self.fd)
         partial_path(self.path).unlink(missing_ok=True)

@@ -1,15 +1,15 @@
-"""Which VMs this host may run, in files that libvirt's hook reads (packaging/libvirt/hooks).
+"""Stores this host's run permits in files for libvirt's hook (packaging/libvirt/hooks).
 
 ::
 
-    <run>/permits/           outlives the daemon: virsh starts guests without it
-      <uuid>                 the permit of a VM: boot, cluster, node, epoch
-      <uuid>.<operation>     a ticket: an operation brings that guest here
-    <data>/permits           leads there, for a domain's mark names the data directory alone;
-                             without it the hook minds none of that directory's VMs
+    <run>/permits/           outlives the daemon, because virsh can start guests without it
+      <uuid>                 a VM's run permit: boot ID, cluster, node, epoch
+      <uuid>.<operation>     a ticket that admits the guest during an incoming migration
+    <data>/permits           a symlink to it, as domain metadata names only the data directory;
+                             without the link the hook does not check that directory's VMs
 
-A file counts only during the boot of the host that it names, wherever the directories lie: what
-was true before a boot need not be true after it.
+A file is valid only during the host boot that it names, even on a persistent file system,
+because a permit may have moved to another node while the host was down.
 """
 
 from __future__ import annotations
@@ -22,15 +22,18 @@ from pathlib import Path
 from blixard.model.errors import BlixardError, Code
 
 _UUID_CHARACTERS = 36
-_OTHER = -1  # no epoch that anybody grants
+_OTHER = -1  # an epoch that is never granted
 
 
 class PermitFiles:
-    """Of one node. All calls may be repeated; they block for microseconds, on a file system in
-    memory, and raise BlixardError (UNAVAILABLE) where a file cannot be written.
+    """The permit files of one node.
 
-    :param boot: the kernel's id of this boot.
-    :param issuer: the cluster, its incarnation and the node, in one word each, for who reads them.
+    All calls are idempotent. They block only for microseconds, on an in-memory file system, and
+    raise BlixardError (UNAVAILABLE) if a file cannot be written.
+
+    :param boot: the kernel's boot ID.
+    :param issuer: the cluster, its incarnation and the node, one word each, for readers of the
+        files.
     """
 
     def __init__(self, run: Path, data: Path, *, boot: str, issuer: str) -> None:
@@ -46,7 +49,7 @@ class PermitFiles:
         return self._epochs
 
     def open(self) -> None:
-        """Take up the permits that were given since the host has booted; tickets are void."""
+        """Load the permits granted since the host booted. Delete all other files and tickets."""
         with _writing(self._directory):
             self._directory.mkdir(mode=0o755, parents=True, exist_ok=True)
             for path in self._directory.iterdir():
@@ -57,7 +60,7 @@ class PermitFiles:
                     self._epochs[path.name] = epoch
 
     def enforce(self) -> None:
-        """Have the hook mind the permits, now that all are there that the node has."""
+        """Enable the hook's checks. Call this once all of the node's permits are written."""
         with suppress(OSError):
             if self._pointer.samefile(self._directory):
                 return
@@ -74,20 +77,20 @@ class PermitFiles:
             self._epochs[uuid] = epoch
 
     def withdraw(self, uuid: str) -> None:
-        """Let this host start a VM no more. A guest that runs is not touched."""
+        """Forbid this host to start a VM. A running guest is not affected."""
         self._remove(uuid)
         self._epochs.pop(uuid, None)
 
     def admit(self, uuid: str, operation: str) -> None:
-        """Let a guest come in from another host, as long as the operation takes."""
+        """Allow an incoming migration of the guest for the duration of the operation."""
         self._write(f"{uuid}.{operation}", 0)
 
     def dismiss(self, uuid: str, operation: str) -> None:
-        """The operation has ended."""
+        """Remove the ticket of an operation that has ended."""
         self._remove(f"{uuid}.{operation}")
 
     def _write(self, name: str, epoch: int) -> None:
-        """The hook finds a whole file or none."""
+        """Write a file atomically, so that the hook never reads a partial file."""
         new = self._directory / ".new"
         with _writing(new):
             new.write_text(f"{self._boot} {self._issuer} {epoch}\n")
@@ -99,14 +102,14 @@ class PermitFiles:
             path.unlink(missing_ok=True)
 
     def _epoch_in(self, path: Path) -> int | None:
-        """The epoch of a permit of this boot; None for any other file.
+        """Return the epoch of a permit from this boot; None for any other file.
 
-        One of an earlier incarnation stands too, until `grant` replaces it.
+        A permit from an earlier cluster incarnation also stays valid until `grant` replaces it.
         """
         with suppress(OSError, ValueError):
-            said, epoch = path.read_text().rsplit(maxsplit=1)
-            if said.partition(" ")[0] == self._boot:
-                return int(epoch) if said == f"{self._boot} {self._issuer}" else _OTHER
+            prefix, epoch = path.read_text().rsplit(maxsplit=1)
+            if prefix.partition(" ")[0] == self._boot:
+                return int(epoch) if prefix == f"{self._boot} {self._issuer}" else _OTHER
         return None
 
 

@@ -1,4 +1,4 @@
-"""Reading the header of a qcow2 file: sizes and backing file, without opening the image.
+"""Parses the header of a qcow2 file (size, backing file) without opening the image in QEMU.
 
 Source: QEMU, docs/interop/qcow2.txt. All integers are big-endian. Reading the header takes no
 image lock, so it also works while a guest runs on the file.
@@ -20,14 +20,14 @@ _V2_HEADER_BYTES = 72
 _V3_LENGTH_OFFSET = 100
 _BACKING_FORMAT = 0xE2792ACA
 _BITMAPS = 0x23852875
-_BITMAPS_FIELDS = struct.Struct(">I4xQQ")  # how many, length and offset of their directory
+_BITMAPS_FIELDS = struct.Struct(">I4xQQ")  # bitmap count, directory length, directory offset
 _INCOMPATIBLE_LAST_BYTE, _CORRUPT = 79, 2
 _AUTOCLEAR_LAST_BYTE = 95
 _END = 0
 
 
 class Qcow2Header(msgspec.Struct, frozen=True, kw_only=True):
-    """The fields that matter here; an absent backing file or format is an empty string."""
+    """The header fields that Blixard uses. An absent backing file or format is ''."""
 
     size_bytes: int
     backing_path: str
@@ -35,7 +35,7 @@ class Qcow2Header(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_header(data: bytes) -> Qcow2Header:
-    """The header at the start of ``data``; raises ValueError saying what is wrong with it."""
+    """Parse the header at the start of ``data``. Raises ValueError describing any defect."""
     if len(data) < _V2_HEADER_BYTES or data[:4] != MAGIC:
         raise ValueError("not a qcow2 image")
     _, version, name_offset, name_bytes, _, size = _FIXED.unpack_from(data)
@@ -52,14 +52,14 @@ def parse_header(data: bytes) -> Qcow2Header:
 
 
 def is_marked_corrupt(data: bytes) -> bool:
-    """Whether QEMU has flagged the image with this valid header; it then refuses to write to it."""
+    """Return whether a valid header has the corrupt flag, which makes QEMU refuse writes."""
     return _FIXED.unpack_from(data)[1] >= 3 and bool(data[_INCOMPATIBLE_LAST_BYTE] & _CORRUPT)
 
 
 def bitmap_directory(data: bytes) -> tuple[int, int, int]:
-    """How many bitmaps there are, and the offset and length of their list; raises as above.
+    """Return the bitmap count and the directory's offset and length. Raises like parse_header.
 
-    A program that does not know of bitmaps clears a bit when it writes: there are none then.
+    A program without bitmap support clears an autoclear bit when it writes. The count is then 0.
     """
     parse_header(data)
     version = _FIXED.unpack_from(data)[1]

@@ -1,4 +1,4 @@
-"""qemu-img in its sandbox, on a file that is lent to it by descriptor."""
+"""Runs qemu-img in a sandbox on a file that is passed by descriptor."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ from blixard.vm.files import PRIVATE_MODE, translate_os_error
 QEMU_IMG = "qemu-img"
 TIMEOUT_SECONDS = 60.0
 METADATA_BYTES = 1 << 30
-"""How far making or enlarging a disk may lengthen its file: by tables, of which the largest has
-256 KiB for a disk of 16 TiB (QEMU, docs/interop/qcow2.txt: the L1 table)."""
+"""The most that creating or growing a disk may add to its file.
+
+Only tables are added. The largest, the L1 table, has 256 KiB for a 16 TiB disk (QEMU,
+docs/interop/qcow2.txt).
+"""
 
 _COMMANDS_PER_RUN = 16
 """Keeps a run of qemu-io within the limits for time and file growth."""
@@ -34,26 +37,26 @@ async def create_qcow2(
     timeout_seconds: float = TIMEOUT_SECONDS,
     sandbox: Sandbox | None = None,
 ) -> None:
-    """Make an image in a file of its own, for its owner alone; what was there is replaced.
+    """Create an image that only its owner can access, replacing any existing file.
 
-    :param options: words of ``qemu-img create``. With a base, ``-u`` belongs to them: the sandbox
-        does not reach it.
+    :param options: arguments for ``qemu-img create``. With a base image, include ``-u``, because
+        the sandbox cannot reach the base.
     :raises BlixardError: as `run_on`.
-    :raises OSError: where the file cannot be made.
+    :raises OSError: if the file cannot be created.
     """
     sandbox = sandbox or image_sandbox()
     await in_thread(lambda: _make_empty(path))
     async with lent(path, sandbox) as fd:
-        words = ("create", "-q", "-f", "qcow2", *options, fd_path(fd), str(size_bytes))
-        await run_on(path, fd, words, sandbox, program, timeout_seconds)
+        arguments = ("create", "-q", "-f", "qcow2", *options, fd_path(fd), str(size_bytes))
+        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
 
 
 async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
-    """As `create_qcow2`, in a new file that is open; it is the sandbox's user's afterwards."""
+    """Create an image in a new, open file. The sandbox user owns the file afterwards."""
     sandbox = image_sandbox()
     await in_thread(lambda: _lend(fd, sandbox))
-    words = ("create", "-q", "-f", "qcow2", fd_path(fd), str(size_bytes))
-    await run_on(path, fd, words, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
+    arguments = ("create", "-q", "-f", "qcow2", fd_path(fd), str(size_bytes))
+    await run_on(path, fd, arguments, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
 
 
 async def resize_qcow2(
@@ -64,18 +67,18 @@ async def resize_qcow2(
     timeout_seconds: float = TIMEOUT_SECONDS,
     sandbox: Sandbox | None = None,
 ) -> None:
-    """Make an image longer; no file is opened that its header names.
+    """Grow an image without opening any file that its header names.
 
     :raises BlixardError: as `run_on`, and as `lent`.
     """
     sandbox = sandbox or image_sandbox()
     async with lent(path, sandbox) as fd:
-        words = ("resize", "-q", lone_qcow2(fd), str(size_bytes))
-        await run_on(path, fd, words, sandbox, program, timeout_seconds)
+        arguments = ("resize", "-q", lone_qcow2(fd), str(size_bytes))
+        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
 
 
 async def write_qcow2(path: Path, commands: list[str], *, sandbox: Sandbox | None = None) -> None:
-    """Run qemu-io commands that write at most 16 MiB each; no file is opened that its header names.
+    """Run qemu-io commands that write at most 16 MiB each, without opening backing files.
 
     :raises BlixardError: as `run_on`, and as `lent`.
     """
@@ -83,8 +86,13 @@ async def write_qcow2(path: Path, commands: list[str], *, sandbox: Sandbox | Non
     async with lent(path, sandbox) as fd:
         for first in range(0, len(commands), _COMMANDS_PER_RUN):
             batch = commands[first : first + _COMMANDS_PER_RUN]
-            words = (*(f"--cmd={command}" for command in batch), "-t", "writeback", lone_qcow2(fd))
-            await run_on(path, fd, words, sandbox, "qemu-io", TIMEOUT_SECONDS)
+            arguments = (
+                *(f"--cmd={command}" for command in batch),
+                "-t",
+                "writeback",
+                lone_qcow2(fd),
+            )
+            await run_on(path, fd, arguments, sandbox, "qemu-io", TIMEOUT_SECONDS)
 
 
 async def rebase_qcow2(
@@ -103,8 +111,8 @@ async def rebase_qcow2(
     sandbox = sandbox or image_sandbox()
     async with lent(path, sandbox) as fd:
         base = ("-u", "-F", base_format, "-b", base_path)
-        words = ("rebase", "-q", "-f", "qcow2", *base, fd_path(fd))
-        await run_on(path, fd, words, sandbox, program, timeout_seconds)
+        arguments = ("rebase", "-q", "-f", "qcow2", *base, fd_path(fd))
+        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
 
 
 def _make_empty(path: Path) -> None:
@@ -114,13 +122,13 @@ def _make_empty(path: Path) -> None:
 
 @asynccontextmanager
 async def lent(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
-    """A descriptor of a file that belongs to the sandbox's user in the block.
+    """Open a file and make the sandbox user its owner for the duration of the context.
 
-    /dev/fd/N is opened anew by QEMU, which takes the right to the file but none to its directory.
-    A crash in the block leaves a file of that user's in a directory that it cannot list; libvirt
-    changes the owner when the guest starts, and so does the next run here.
+    QEMU reopens /dev/fd/N, which needs permission on the file but not on its directory. After a
+    crash the sandbox user still owns the file, but cannot list its directory. libvirt resets the
+    owner when the guest starts, and so does the next call of this function.
 
-    Raises FAILED_PRECONDITION if it is not a file that can be opened.
+    Raises FAILED_PRECONDITION if the file cannot be opened.
     """
     flags = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     try:
@@ -153,7 +161,7 @@ def _take_back(fd: int, before: os.stat_result, sandbox: Sandbox) -> None:
 
 
 def lone_qcow2(fd: int) -> str:
-    """What makes QEMU open a descriptor as qcow2, and no other file that its header names."""
+    """Return a QEMU file name that opens `fd` as qcow2 and ignores its backing file."""
     file = {"driver": "file", "filename": fd_path(fd)}
     return "json:" + json.dumps({"driver": "qcow2", "backing": None, "file": file})
 
@@ -187,14 +195,14 @@ async def run_on(
             Code.UNAVAILABLE, f"{program} did not finish within {timeout_seconds:g} s"
         ) from error
     if ended.status != 0:
-        said = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
-        raise failed(program, ended.status, said)
+        stderr = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise failed(program, ended.status, stderr)
 
 
 def failed(program: str, status: int, stderr: str) -> BlixardError:
-    """The error for a run that ended with this status, and said that."""
+    """Return the error for a run that ended with this status and error output."""
     message = " ".join(stderr.split())[-_MESSAGE_CHARACTERS:]
-    # qemu-img prints strerror's text and nothing else a program could tell the cause by.
+    # qemu-img reports the cause only as strerror text.
     full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))
     code = Code.RESOURCE_EXHAUSTED if full else Code.FAILED_PRECONDITION
     return BlixardError(

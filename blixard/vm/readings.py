@@ -1,4 +1,4 @@
-"""What the backends share of checkpoints: their names, and the checks of what is asked."""
+"""Names checkpoints and validates read requests for all backends."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _CHECKPOINT = re.compile(r"([a-z0-9-]{1,40})\.[0-9a-f]{24}")
 
 
 class Taken(msgspec.Struct, frozen=True, kw_only=True):
-    """See blixard.vm.checkpoints.Reading."""
+    """An implementation of blixard.vm.checkpoints.Reading."""
 
     checkpoint: str
     quiesced: bool
@@ -30,7 +30,7 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def check_chain(chain: str) -> str:
-    """Raises INVALID_ARGUMENT for what is not the name of a chain."""
+    """Return `chain`. Raise INVALID_ARGUMENT unless it is a valid chain name."""
     if not _CHAIN.fullmatch(chain):
         message = f"{chain!r} is no name of a chain: use 1 to 40 of a-z, 0-9 and -"
         raise BlixardError(Code.INVALID_ARGUMENT, message, field="chain")
@@ -38,7 +38,7 @@ def check_chain(chain: str) -> str:
 
 
 def check_part(offset: int, length: int, size_bytes: int, most: int = READ_BYTES_MAX) -> None:
-    """Raises INVALID_ARGUMENT for a part that is too long, or not in a disk of this size."""
+    """Raise INVALID_ARGUMENT for a range that is too long or lies outside the disk."""
     if offset < 0 or not 0 <= length <= most or offset + length > size_bytes:
         message = (
             f"{length} bytes at {offset} are not in a disk of {size_bytes}, or more than {most}"
@@ -47,11 +47,11 @@ def check_part(offset: int, length: int, size_bytes: int, most: int = READ_BYTES
 
 
 def new_checkpoint(chain: str) -> str:
-    """A name that no other checkpoint has."""
+    """Return a new, unique checkpoint name in `chain`."""
     return f"{chain}.{secrets.token_hex(12)}"
 
 
 def chain_of(checkpoint: str) -> str:
-    """The chain that a checkpoint is of; '' for a name that is not from here."""
+    """Return a checkpoint's chain; '' for a name that Blixard did not generate."""
     found = _CHECKPOINT.fullmatch(checkpoint)
     return found[1] if found else ""

@@ -1,5 +1,7 @@
-"""A private copy of a disk, written anew by qemu-img in its sandbox: without its snapshots, as one
-of them has it, or as what differs from a base. The files of a guest are never lent to it.
+"""Rewrites a private copy of a disk with qemu-img in a sandbox.
+
+The result is the disk without its snapshots, the content of one snapshot, or an overlay on a base
+image. The sandbox never gets access to a guest's own files.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from blixard.vm.flatten import POLL_SECONDS
 from blixard.vm.overlay import read_header
 from blixard.vm.qemu_img import METADATA_BYTES, QEMU_IMG, create_qcow2, failed, lent, rebase_qcow2
 
-_SECONDS = 86_400  # `proceed` decides; this only bounds what nobody watches
+_SECONDS = 86_400  # only a backstop: `proceed` normally cancels the work
 
 _Node = dict[str, object]
 
@@ -28,44 +30,44 @@ _Node = dict[str, object]
 async def extract(
     copy: Path, target: Path, proceed: Proceed, *, snapshot: str, on: Overlay | None
 ) -> bool:
-    """Write what a snapshot in `copy` holds ('': the disk itself), and no snapshot, to `target`.
+    """Write the content of a snapshot in `copy` ('' for the current state) to `target`.
 
-    `copy` is used up. False where told to stop.
+    `target` contains no snapshots. `copy` is deleted on success. Returns False if cancelled.
 
-    :param on: a root disk's base, which both files lie on; None for a volume.
-    :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full; FAILED_PRECONDITION with what
-        qemu-img says.
+    :param on: for a root disk, the base image of both files; None for a volume.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
+        qemu-img's message.
     """
     async with AsyncExitStack() as stack:
         size, old, new = await _begin(stack, copy, target, on)
-        words = ["convert", "-q", "-n", "-O", "qcow2"]
+        arguments = ["convert", "-q", "-n", "-O", "qcow2"]
         fds, base = [old, new], None
         if on is not None:
             fds.append(await stack.enter_async_context(_read_only(on.base_path)))
             base = _node(fds[-1], on.base_format)
-            words += ["-B", fd_path(fds[-1]), "-F", on.base_format]
+            arguments += ["-B", fd_path(fds[-1]), "-F", on.base_format]
         if snapshot:
-            words += ["-l", f"snapshot.name={snapshot}"]
-        words += [_named(_node(fd, "qcow2", base)) for fd in (old, new)]
-        if not await _run(words, fds, size, proceed):
+            arguments += ["-l", f"snapshot.name={snapshot}"]
+        arguments += [_named(_node(fd, "qcow2", base)) for fd in (old, new)]
+        if not await _run(arguments, fds, size, proceed):
             return False
     await in_thread(lambda: _finish(copy, target))
     return True
 
 
 async def thin(copy: Path, on: Overlay, proceed: Proceed) -> bool:
-    """Make a root disk that holds what `copy`, which stands alone, has other than the base.
+    """Create a root disk that stores the differences between standalone `copy` and the base.
 
-    Otherwise as `extract`.
+    The result and errors are as for `extract`.
     """
     target = Path(on.path)
     async with AsyncExitStack() as stack:
         size, old, new = await _begin(stack, copy, target, on)
         base = await stack.enter_async_context(_read_only(on.base_path))
-        # An empty disk on top of the copy reads like it, and qemu-img keeps that so on a new base.
+        # An empty overlay reads like the copy, and a safe rebase preserves that content.
         above = _named(_node(new, "qcow2", _node(old, "qcow2")))
-        words = ["rebase", "-q", "-b", fd_path(base), "-F", on.base_format, above]
-        if not await _run(words, [old, new, base], size, proceed):
+        arguments = ["rebase", "-q", "-b", fd_path(base), "-F", on.base_format, above]
+        if not await _run(arguments, [old, new, base], size, proceed):
             return False
     await rebase_qcow2(partial_path(target), on.base_path, on.base_format)
     await in_thread(lambda: _finish(copy, target))
@@ -75,7 +77,7 @@ async def thin(copy: Path, on: Overlay, proceed: Proceed) -> bool:
 async def _begin(
     stack: AsyncExitStack, copy: Path, target: Path, on: Overlay | None
 ) -> tuple[int, int, int]:
-    """The disk's size, and descriptors of the copy and of an empty disk of that size."""
+    """Return the virtual size, and descriptors of the copy and of a new disk of that size."""
     header = await asyncio.to_thread(read_header, copy)
     if header is None:
         raise BlixardError(Code.CONFLICT, f"{copy} went away while a disk was copied")
@@ -101,7 +103,7 @@ async def _read_only(path: str) -> AsyncIterator[int]:
 
 
 def _node(fd: int, format_: str, backing: _Node | None = None) -> _Node:
-    """What makes QEMU open a descriptor in that format, and no file that its header names."""
+    """Return QEMU options that open `fd` in `format_`, ignoring files named in its header."""
     node: _Node = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
     return node | {"backing": backing} if format_ == "qcow2" else node
 
@@ -110,13 +112,13 @@ def _named(node: _Node) -> str:
     return f"json:{json.dumps(node)}"
 
 
-async def _run(words: list[str], fds: list[int], size: int, proceed: Proceed) -> bool:
-    """:param fds: what is read, what is written, and others."""
+async def _run(arguments: list[str], fds: list[int], size: int, proceed: Proceed) -> bool:
+    """Run qemu-img and report progress. `fds` holds the input, the output, then other files."""
     limits = Limits(
         wall_seconds=_SECONDS, cpu_seconds=_SECONDS, file_bytes=size + size // 64 + METADATA_BYTES
     )
-    # The loop's own create_task: awaited on every path, so its failure is always seen.
-    run = image_sandbox().run(QEMU_IMG, words, fds=fds, limits=limits)
+    # A plain create_task is safe here: every path awaits the task, so no failure is lost.
+    run = image_sandbox().run(QEMU_IMG, arguments, fds=fds, limits=limits)
     work = asyncio.get_running_loop().create_task(run)
     try:
         while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:

@@ -27,7 +27,7 @@ _WRITE_BYTES = 16 << 20
 
 
 def erase_commands(path: Path) -> list[str]:
-    """The qemu-io commands that erase the saved memory; none if the image has none. Blocks."""
+    """Return the qemu-io commands that erase the saved memory, if there is any. Blocks."""
     try:
         with path.open("rb") as file:
             clusters = list(_saved_clusters(file.fileno()))
@@ -45,7 +45,7 @@ def erase_commands(path: Path) -> list[str]:
 
 
 def check_erased(path: Path) -> None:
-    """Raises FAILED_PRECONDITION if saved memory is left: QEMU's monitor reports no write error."""
+    """Raise FAILED_PRECONDITION if saved memory is left: QEMU's monitor hides write errors."""
     if erase_commands(path):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -55,11 +55,11 @@ def check_erased(path: Path) -> None:
 
 
 def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
-    """Offset within the saved memory, and length, of each mapped cluster that is not all zeros."""
+    """Yield the offset in the saved memory, and the length, of each non-zero mapped cluster."""
     header = os.pread(fd, _LAYOUT.size, 0)
     cluster_bits, size_bytes, l1_entries, l1_offset = _LAYOUT.unpack(header)
     if not header.startswith(MAGIC) or cluster_bits > _MAX_CLUSTER_BITS or l1_entries > _MAX_L1:
-        return  # QEMU refuses the image, and says why
+        return  # QEMU rejects such an image with its own error
     cluster_bytes = 1 << cluster_bits
     table_span = cluster_bytes * (cluster_bytes // _ENTRY.size)
     first = -(-size_bytes // table_span)  # the saved memory starts with the next L2 table

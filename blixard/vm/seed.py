@@ -1,10 +1,10 @@
-"""The cloud-init seed: an ISO 9660 image for the NoCloud data source.
+"""Builds the cloud-init seed: an ISO 9660 image for the NoCloud data source.
 
-Sources: cloud-init, "NoCloud" data source reference (volume label ``cidata``; files
-``user-data``, ``meta-data``, ``network-config``); ECMA-119 for the layout.
+Sources: cloud-init, "NoCloud" data source reference (volume label ``cidata``; files ``user-data``,
+``meta-data``, ``network-config``); ECMA-119 for the layout.
 
-Equal seeds give equal bytes, so a seed is rewritten only when it changed. pycdlib stamps the
-current time, and takes no other: the stamps are blanked in the finished image.
+The output is reproducible, so a seed is rewritten only when it has changed. pycdlib always writes
+the current time, so the timestamps are blanked in the finished image.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ _EPOCH = bytes((70, 1, 1, 0, 0, 0, 0))  # ECMA-119 9.1.5: 1970-01-01 00:00:00 UT
 
 
 def seed_files(seed: Seed) -> dict[str, bytes]:
-    """The files of the data source by name.
+    """Return the files of the data source by name.
 
-    meta-data is written as JSON, which every YAML reader takes and no value can break out of.
+    meta-data is written as JSON, which every YAML parser accepts and which prevents injection.
     """
     meta = {"instance-id": seed.instance_id, "local-hostname": seed.hostname}
     files = {
@@ -46,12 +46,12 @@ def seed_files(seed: Seed) -> dict[str, bytes]:
 
 
 def build_seed(seed: Seed) -> bytes:
-    """The seed as an ISO image.
+    """Return the seed as an ISO image.
 
-    Names are stored twice, as ISO 9660:1999 and as Joliet, so that guests with either find
-    ``user-data`` under that very name. Blocking, but a matter of milliseconds.
+    Names are stored both as ISO 9660:1999 and as Joliet, so a guest that supports either finds
+    ``user-data`` under its exact name. Blocks for a few milliseconds.
     """
-    from pycdlib import PyCdlib  # noqa: PLC0415 - no start of the daemon needs it
+    from pycdlib import PyCdlib  # noqa: PLC0415 - keeps the daemon's startup fast
 
     iso = PyCdlib()
     iso.new(interchange_level=4, joliet=3, vol_ident=VOLUME_LABEL)
@@ -68,7 +68,7 @@ def build_seed(seed: Seed) -> bytes:
 
 
 def without_dates(image: bytes) -> bytes:
-    """The image with each time stamp of its descriptors and root directories blanked.
+    """Return the image with the timestamps in its descriptors and root directories blanked.
 
     Only for an image without sub-directories and without system-use fields.
     """

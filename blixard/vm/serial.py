@@ -1,4 +1,4 @@
-"""Work that is done one piece at a time per key and is never cut in the middle."""
+"""Serializes work per key, and protects running work from cancellation."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ T = TypeVar("T")
 
 
 class SerialWork:
-    """Runs coroutines in turn for each key; different keys run side by side."""
+    """Runs coroutines one at a time for each key. Different keys run concurrently."""
 
     def __init__(self) -> None:
         self._locks: dict[str, asyncio.Lock] = {}
         self._users: dict[str, int] = {}
 
     async def run(self, key: str, work: Coroutine[Any, Any, T], *, cut: bool = False) -> T:
-        """The result of ``work``, run after all earlier work under ``key``.
+        """Run ``work`` after all earlier work under ``key``, and return its result.
 
-        A caller cancelled while it waits for its turn never starts. Once begun, the work goes
-        to its end before the cancellation is raised, so that neither it nor its clean-up is
-        interrupted; the time that takes is bounded by the work's own timeouts.
+        If the caller is cancelled while waiting, the work never starts. Once started, the work and
+        its cleanup finish before the cancellation is raised. Only the work's own timeouts bound
+        that delay.
 
-        :param cut: cancel the work with its caller: for what takes long and is brought to its
-            end by somebody else.
+        :param cut: cancel the work together with its caller. Use this for long-running work that
+            another component finishes or cleans up.
         """
         lock = self._locks.setdefault(key, asyncio.Lock())
         self._users[key] = self._users.get(key, 0) + 1
@@ -45,9 +45,9 @@ class SerialWork:
 
 
 async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
-    """The result of ``work``; a cancellation of the caller is raised after its end."""
-    # The loop's own create_task: this function awaits the task on every path, so its failure
-    # is always seen, and a TaskGroup would cancel it, which is what must not happen.
+    """Return the result of ``work``, deferring the caller's cancellation until it finishes."""
+    # A TaskGroup would cancel the task. A plain create_task is safe here: every path awaits the
+    # task, so no failure is lost.
     task = asyncio.get_running_loop().create_task(work)
     cancelled: asyncio.CancelledError | None = None
     while not task.done():

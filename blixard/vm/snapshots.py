@@ -1,4 +1,4 @@
-"""The part of the backend contract that concerns snapshots."""
+"""Defines the backend calls for snapshots."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 
 
 class SeenSnapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot as the hypervisor has it.
+    """A snapshot as the hypervisor reports it.
 
-    :param power: what the guest was doing: RUNNING or PAUSED, and its memory is part of the
-        snapshot, or STOPPED.
-    :param created_at_ms: when it was taken, Unix ms.
+    :param power: the guest's state at the time: RUNNING or PAUSED (the snapshot then includes
+        memory), or STOPPED.
+    :param created_at_ms: the creation time, in Unix milliseconds.
     """
 
     name: str
@@ -27,47 +27,48 @@ class SeenSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SnapshotBackend(Protocol):
-    """Takes domains back to what they were. As for every other call see Backend.
+    """The snapshot part of Backend, whose common rules apply here.
 
-    A snapshot holds every disk that the guest can write and, where it is on, its memory; and the
-    definition of the domain. It is kept with the domain and goes with it.
+    A snapshot contains the domain's definition, every writable disk and, for an active guest, the
+    memory. Snapshots are stored with the domain and removed with it.
     """
 
     async def snapshots(self, uuid: str) -> tuple[SeenSnapshot, ...]:
-        """The domain's snapshots, ordered by name; those that are whole."""
+        """Return the domain's complete snapshots, sorted by name."""
         ...
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
-        """Take a snapshot; the guest stands still meanwhile, then goes on. Ok if it is there.
+        """Take a snapshot unless it exists. The guest is paused while the snapshot is taken.
 
-        Raises RESOURCE_EXHAUSTED when the disk is full: the guest then goes on without it;
-        FAILED_PRECONDITION where the hypervisor cannot, as with some firmware.
+        Raises RESOURCE_EXHAUSTED if the disk is full, in which case the guest resumes without a
+        snapshot. Raises FAILED_PRECONDITION if snapshots are unsupported, as with some firmware.
         """
         ...
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
-        """Remove a snapshot, in whatever state the domain is. Ok if it is missing."""
+        """Delete a snapshot if it exists. The domain may be in any state."""
         ...
 
     async def revert_note(self, uuid: str, order: int) -> None:
-        """Note an order at the definition, where Observation.reverting shows it until the next
-        snapshot_revert() or define().
+        """Store the number of a revert request in the definition.
+
+        Observation.reverting reports the number until the next snapshot_revert() or define().
         """
         ...
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
-        """Take the domain back: its disks, its definition, and its memory if that was saved.
+        """Revert the domain's disks, definition and any saved memory to a snapshot.
 
-        What the guest did since is lost. A guest whose memory is restored runs or stands still as
-        `run` says, None: as it did then. Without memory the domain is off afterwards.
+        All later changes are lost. If memory is restored, `run` selects running or paused; None
+        keeps the snapshot's state. Without memory, the domain is off afterwards.
 
-        Raises NOT_FOUND for an unknown snapshot, and then changes nothing.
+        Raises NOT_FOUND for an unknown snapshot, without changing anything.
         """
         ...
 
 
 def check_snapshot(name: str) -> str:
-    """The snapshot's name itself; raises INVALID_ARGUMENT for one that no backend accepts."""
+    """Return `name`. Raise INVALID_ARGUMENT for a snapshot name that no backend accepts."""
     if not _NAME.fullmatch(name):
         raise invalid(
             "snapshot",
@@ -78,7 +79,7 @@ def check_snapshot(name: str) -> str:
 
 
 def check_order(order: int) -> int:
-    """The order itself; raises INVALID_ARGUMENT unless it is positive."""
+    """Return the request number. Raise INVALID_ARGUMENT unless it is positive."""
     if order < 1:
         raise invalid("order", f"{order} must be at least 1")
     return order

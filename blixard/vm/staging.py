@@ -1,9 +1,9 @@
-"""The files of a VM that is being restored, until they take their places. Every function blocks.
+"""Stages the files of a VM that is being restored. Every function blocks.
 
-They lie in a directory beside those of VMs, which one rename makes the VM's own. Volumes are put
-beside their places, which may be on another file system, and get their names before the VM is
-recorded, so that no worker finds one without its file. An empty file in the directory says whose
-each is, should the VM never come about.
+The staging directory is next to the VM directories, so one rename turns it into the VM's directory.
+Volumes may be on another file system, so they are written next to their final paths. They are
+renamed before the VM is recorded, so that no worker finds a volume without its file. An empty
+marker file per volume in the staging directory allows cleanup if the VM is never created.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from blixard.vm.layout import Layout, VmFiles
 from blixard.vm.volume_files import remove_volume
 
 STALE_SECONDS = 600.0
-"""A command that was proposed so long ago is not carried out any more."""
+"""The age after which a proposed command can no longer be applied."""
 _PREFIX, _VOLUME, _MARK = "restoring-", "volume-", "restored"
 
 
 class Staging:
-    """That of one restore, whether it is there or not.
+    """The staging directory of one restore, which need not exist.
 
-    :param vms: the directory of all VMs' directories.
+    :param vms: the parent of all VM directories.
     """
 
     def __init__(self, vms: Path, id_: str) -> None:
@@ -40,41 +40,41 @@ class Staging:
         self._layout = Layout(vms.parent)
 
     def add_volume(self, uuid: str) -> Path:
-        """Take note of a volume; where it is to be written."""
+        """Record a volume, and return the path to write it to."""
         write_private(self._note(uuid), b"")
         make_directory(self._layout.volumes)
         return partial_path(self._layout.volume(uuid))
 
     def make(self) -> None:
-        """The directory."""
+        """Create the staging directory."""
         make_directory(self.files.directory)
 
     def finish(self) -> None:
-        """All files are whole: give the volumes their names."""
+        """Rename the volumes into place and mark the staging directory as complete."""
         for uuid in self._volumes(self.files):
             commit_partial(self._layout.volume(uuid))
         write_private(self.files.directory / _MARK, self.id.encode())
 
     def discard(self, known: Collection[str] = ()) -> None:
-        """Remove it all, but for the volumes that the state knows, by their UUIDs."""
+        """Remove all staged files, except the volumes whose UUIDs are in `known`."""
         for uuid in self._volumes(self.files):
             if uuid not in known:
                 remove_volume(self._layout.volume(uuid))
         remove_directory(self.files.directory)
 
     def is_waiting(self) -> bool:
-        """Whether the files are whole, and not the VM's yet."""
+        """Return whether the files are complete but not yet handed over to the VM."""
         return (self.files.directory / _MARK).exists()
 
     def hand_over(self, to: VmFiles) -> None:
-        """Make them those of a VM that has none."""
+        """Rename the staging directory to the directory of a VM that has no files yet."""
         for uuid in self._volumes(self.files):
             self._note(uuid).unlink()
         self.files.directory.rename(to.directory)
         fsync_path(to.directory.parent)
 
     def was_handed_over(self, to: VmFiles) -> bool:
-        """Whether a VM has them."""
+        """Return whether the VM's directory came from this restore."""
         mark = to.directory / _MARK
         return mark.exists() and mark.read_bytes() == self.id.encode()
 
@@ -88,11 +88,11 @@ class Staging:
 
 
 def stale(vms: Path) -> list[Staging]:
-    """Those that nothing was added to for long. Of their restores, some may still write."""
+    """Return staging directories that are incomplete or old. Some may still be written to."""
     found = []
     for path in vms.glob(f"{_PREFIX}*"):
         try:
-            # Without the mark, no command was proposed.
+            # Without the marker, no command was proposed.
             age = time.time() - (path / _MARK).stat().st_mtime
         except FileNotFoundError:
             age = STALE_SECONDS

@@ -1,4 +1,4 @@
-"""A domain's directory: making what is missing in it, and taking that back on failure."""
+"""Creates the missing files in a domain's directory, and rolls them back on failure."""
 
 from __future__ import annotations
 
@@ -17,19 +17,20 @@ from blixard.vm.files import (
 )
 from blixard.vm.seed import build_seed
 
-# Makes the overlay unless it is there, and says whether it made it.
+# Creates the overlay unless it exists, and returns whether it was created.
 OverlayMaker = Callable[[Overlay], Awaitable[bool]]
 
 
 @asynccontextmanager
 async def prepared_storage(domain: Domain, make_overlay: OverlayMaker) -> AsyncIterator[None]:
-    """Inside the block the directory, overlay and seed are there and durable.
+    """Ensure that the directory, overlay and seed exist durably inside the context.
 
-    If making them or the block fails, whatever was not there before is removed; unless the
-    block fails with UNAVAILABLE, because a definition that may yet take effect must not point
-    at files that are gone: define() or undefine() again then finishes. A seed that
-    was there and changed stays changed: the definition still names its earlier revision, so
-    the caller sees that the change is not complete and repeats it.
+    If preparation or the body fails, newly created files are removed. The exception is UNAVAILABLE
+    from the body: the definition may still take effect and must not refer to missing files. A later
+    define() or undefine() resolves that case.
+
+    A change to an existing seed is not rolled back. The definition still has its earlier revision,
+    so the caller sees that the change is incomplete and repeats it.
     """
     async with AsyncExitStack() as undo:
         try:
@@ -46,7 +47,7 @@ async def prepared_storage(domain: Domain, make_overlay: OverlayMaker) -> AsyncI
 
 
 async def remove_storage(directory: str) -> None:
-    """Remove the directory and all in it; ok if it is missing.
+    """Remove the directory and its content, if it exists.
 
     Raises FAILED_PRECONDITION if it is not a directory or cannot be removed.
     """
@@ -62,14 +63,14 @@ async def _prepare(domain: Domain, make_overlay: OverlayMaker, undo: AsyncExitSt
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
-        if domain.overlay.must_exist:  # known only now: it may go after any earlier look
+        if domain.overlay.must_exist:  # an earlier check could race with the disk's removal
             raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} has just gone")
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
 
 
 def _write_seed(seed: Seed) -> bool:
-    """True if there was none; an equal one is left alone, since a guest may be reading it."""
+    """Write the seed; return True if it is new. Skip an equal seed: a guest may be reading it."""
     path = Path(seed.path)
     image = build_seed(seed)
     try:

@@ -1,4 +1,4 @@
-"""What carries the sockets of a migration from the source's host to the target's."""
+"""Defines the tunnels that connect a migration's sockets on the source to the target."""
 
 from __future__ import annotations
 
@@ -9,16 +9,17 @@ from blixard.vm.migrating import Sockets
 
 
 class Tunnel(Protocol):
-    """An open tunnel, as the source has it. When it ends, all that it carried is cut at both ends
-    at once, and its sockets are gone.
+    """The source's end of an open tunnel.
+
+    When the tunnel ends, all of its connections close at both ends and its sockets are removed.
     """
 
     async def ended(self) -> str:
-        """Wait for its end: why, in words. Any number of callers, also after the end."""
+        """Wait until the tunnel has ended and return the reason. Callable any number of times."""
         ...
 
     async def close(self) -> None:
-        """End it. Nothing happens when it has ended."""
+        """Close the tunnel. Idempotent."""
         ...
 
 
@@ -26,29 +27,29 @@ class Tunnels(Protocol):
     """The tunnels of one node."""
 
     async def make_ready(self) -> None:
-        """Have what carries them run, so that the next one opens at once. Need not be called.
+        """Start the tunnel process in advance, so that the next tunnel opens quickly. Optional.
 
-        :raises BlixardError: UNAVAILABLE where none can be had.
+        :raises BlixardError: UNAVAILABLE if tunnels are not available.
         """
         ...
 
     async def admit(self, peer: str, operation: str, sockets: Sockets) -> TunnelOffer:
-        """At the target: let a node open one tunnel for an operation, within half a minute.
+        """On the target: allow a node to open one tunnel for an operation within 30 seconds.
 
-        What it carries comes out at the hypervisor's own socket (`control`), and at what the
-        receiving guest and its backend listen on, once they do (`disks`, `memory`, `files`). A
-        tunnel that there is for the same operation ends. This one ends with the source's.
+        The tunnel connects to the hypervisor's socket (`control`), and to the sockets of the
+        incoming guest and the backend once they listen (`disks`, `memory`, `files`). An existing
+        tunnel for the same operation is closed. This end closes when the source's end does.
 
-        :raises BlixardError: UNAVAILABLE where none can be had; names the setting to change.
+        :raises BlixardError: UNAVAILABLE if tunnels are not available; names the setting to change.
         """
         ...
 
     async def open(self, offer: TunnelOffer, sockets: Sockets) -> Tunnel:
-        """At the source: connect to the target, and listen on the sockets.
+        """On the source: connect to the target and listen on the sockets.
 
-        Their directory is made, and goes with the tunnel.
+        The sockets' directory is created, and is removed when the tunnel ends.
 
-        :raises BlixardError: UNAVAILABLE with the port and the setting where the target cannot be
-            reached, or refuses.
+        :raises BlixardError: UNAVAILABLE, naming the port and the setting, if the target is
+            unreachable or refuses the connection.
         """
         ...

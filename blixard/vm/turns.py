@@ -1,4 +1,4 @@
-"""Whose turn it is to read a domain's disks: a hypervisor serves one reader at a time."""
+"""Serializes the readers of a domain's disks, because a hypervisor serves only one at a time."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from blixard.model.errors import BlixardError, Code
 from blixard.vm.serial import uninterrupted
 
 SHARE_SECONDS = 20.0
-"""How long a reading goes on, at least, before it is asked to give way to another."""
+"""The minimum time that a read session runs before it is asked to yield to another."""
 GRACE_SECONDS = 10.0
-"""How long it has for that."""
+"""The time that a session has to yield before it is ended by force."""
 
 
 class Turn:
-    """One reader's. What is put on `undo` is done when it ends, before anybody else goes on."""
+    """One reader's hold on the lock. `undo` is unwound at its end, before the next reader runs."""
 
     def __init__(self) -> None:
         self.wanted = asyncio.Event()
@@ -26,12 +26,12 @@ class Turn:
         self._why = ""
 
     def check(self) -> None:
-        """Raises CONFLICT once it has been ended."""
+        """Raise CONFLICT if the session has been ended."""
         if self._why:
             raise BlixardError(Code.CONFLICT, f"the reading of the disks was ended: {self._why}")
 
     async def end(self, why: str) -> None:
-        """Returns when all is undone. Harmless when repeated."""
+        """End the session and wait for its cleanup. Idempotent."""
         await uninterrupted(self._end(why))
 
     async def _end(self, why: str) -> None:
@@ -48,7 +48,7 @@ class Turn:
 
 
 class Turns:
-    """Readers of one domain go in the order in which they came."""
+    """A first-in, first-out reader lock for each domain."""
 
     def __init__(self) -> None:
         self.share_seconds = SHARE_SECONDS
@@ -59,7 +59,7 @@ class Turns:
 
     @asynccontextmanager
     async def take(self, uuid: str) -> AsyncIterator[Turn]:
-        """Wait for the turn. One that never calls begin() is not asked to give way."""
+        """Acquire the domain's reader lock. A reader is not preempted before it calls begin()."""
         turn = await self._wait(uuid)
         try:
             yield turn
@@ -69,30 +69,32 @@ class Turns:
                 del self._current[uuid]
 
     def begin(self, uuid: str, turn: Turn, *, gives_way: bool = True) -> None:
-        """The reading is there: its share of time runs, and end() reaches it.
+        """Mark the session as started: its time slice begins, and end() can now end it.
 
-        :param gives_way: False for one that could only begin anew, and so would never end.
+        :param gives_way: False for a reader that cannot resume, and so might never finish if it
+            were preempted.
         """
         self._current[uuid] = (turn, asyncio.get_running_loop().time() if gives_way else None)
         turn.began.set()
 
     async def end(self, uuid: str, why: str) -> None:
-        """End the reading of this domain now, if one has begun.
+        """End the domain's read session now, if one has begun.
 
-        Whoever calls this holds what keeps the next from beginning: the domain's serial work.
+        The caller must hold the domain's SerialWork lock, which keeps the next session from
+        beginning.
         """
         if (current := self._current.get(uuid)) and current[0].began.is_set():
             await current[0].end(why)
 
     async def end_all(self, why: str) -> None:
-        """As end(), for every domain."""
+        """End the read sessions of all domains."""
         await asyncio.gather(*(self.end(uuid, why) for uuid in list(self._current)))
 
     async def _wait(self, uuid: str) -> Turn:
-        line = self._lines.setdefault(uuid, asyncio.Lock())
+        queue = self._lines.setdefault(uuid, asyncio.Lock())
         self._waiting[uuid] = self._waiting.get(uuid, 0) + 1
         try:
-            async with line:  # held by the first of those who wait
+            async with queue:  # held by the first waiter
                 if current := self._current.get(uuid):
                     await self._after(uuid, current[0])
                 turn = Turn()

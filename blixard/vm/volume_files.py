@@ -1,4 +1,4 @@
-"""Making, measuring and removing volumes: qcow2 files that stand alone."""
+"""Creates, measures and removes volumes, which are standalone qcow2 files."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def create_volume(
     timeout_seconds: float = TIMEOUT_SECONDS,
     sandbox: Sandbox | None = None,
 ) -> None:
-    """See blixard.vm.volumes. Nothing is allocated beyond the tables: the file is sparse.
+    """Create a sparse volume in which only the tables are allocated. See blixard.vm.volumes.
 
     Raises UNAVAILABLE when qemu-img did not finish in time.
     """
@@ -53,10 +53,10 @@ async def create_volume(
 
 
 def volume_size(path: Path) -> int | None:
-    """The virtual size in bytes; None if there is no file. Blocks.
+    """Return the virtual size in bytes; None if the file does not exist. Blocks.
 
-    Raises FAILED_PRECONDITION if the file is no volume: not qcow2, or built on another file,
-    which nothing here ever makes and whose content a guest must not get to see.
+    Raises FAILED_PRECONDITION if the file is not qcow2 or has a backing file. Blixard never creates
+    such a volume, and a guest must not see the backing file's content.
     """
     try:
         header = read_header(path)
@@ -73,7 +73,7 @@ def volume_size(path: Path) -> int | None:
 
 
 def usable_size(path: Path) -> int:
-    """As volume_size; raises FAILED_PRECONDITION for a missing file as well."""
+    """Return the size like volume_size, but raise FAILED_PRECONDITION for a missing file."""
     size = volume_size(path)
     if size is None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"the volume's file {path} is missing")
@@ -81,10 +81,10 @@ def usable_size(path: Path) -> int:
 
 
 def remove_volume(path: Path) -> None:
-    """Remove the file, and what a creation that was cut off left of it. Blocks."""
+    """Remove the volume's file and any partial file from an interrupted creation. Blocks."""
     try:
-        for each in (path, partial_path(path)):
-            each.unlink(missing_ok=True)
+        for file in (path, partial_path(path)):
+            file.unlink(missing_ok=True)
         if path.parent.is_dir():
             fsync_path(path.parent)
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Volumes' files, as part of the contract of a backend; see blixard.vm.backend."""
+"""Defines the backend calls for volume files; see blixard.vm.backend."""
 
 from __future__ import annotations
 
@@ -6,38 +6,38 @@ from typing import Protocol
 
 
 class Volumes(Protocol):
-    """Files that hold further disks and belong to no domain.
+    """Manages the files of additional disks, which exist independently of any domain.
 
-    Paths are absolute. Calls for one file must not overlap, except with the use of the file by
-    the domain that grow_volume() names.
+    Paths are absolute. Calls for one file must not overlap. The domain passed to grow_volume() may
+    use the file concurrently.
     """
 
     async def create_volume(self, path: str, size_bytes: int) -> None:
-        """Make a volume, in a directory that is made where missing; an existing file is left.
+        """Create a volume and any missing directory. An existing file is left unchanged.
 
-        The file appears whole or not at all, and is durable on return. Raises
-        RESOURCE_EXHAUSTED when the disk is full.
+        The file appears atomically and is durable on return. Raises RESOURCE_EXHAUSTED if the disk
+        is full.
         """
         ...
 
     async def volume_bytes(self, path: str) -> int | None:
-        """A volume's virtual size; None if there is no file.
+        """Return a volume's virtual size; None if the file does not exist.
 
-        Raises FAILED_PRECONDITION if the file is no volume, or a damaged one.
+        Raises FAILED_PRECONDITION if the file is damaged or is not a volume.
         """
         ...
 
     async def grow_volume(self, path: str, size_bytes: int, uuid: str = "") -> None:
-        """Make a volume so long, a multiple of 512. Ok when it is that long or longer.
+        """Grow a volume to `size_bytes`, a multiple of 512, unless it is already as large.
 
-        :param uuid: the domain that has it, if any: where its guest runs with the volume, the
-            guest sees the new size at once.
+        :param uuid: the domain that the volume is attached to, if any. A running guest sees the new
+            size immediately.
 
-        Raises RESOURCE_EXHAUSTED when the disk is full, FAILED_PRECONDITION if the file is
+        Raises RESOURCE_EXHAUSTED if the disk is full, and FAILED_PRECONDITION if the file is
         missing or damaged.
         """
         ...
 
     async def remove_volume(self, path: str) -> None:
-        """Remove a volume, durably. Ok if it is missing."""
+        """Durably remove a volume, if it exists."""
         ...

@@ -1,4 +1,4 @@
-"""Files to and from a guest, in pieces, and whole at their end or not there at all."""
+"""Copies files to and from a guest in pieces. A written file appears atomically."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _log = logging.getLogger(__name__)
 async def write(
     link: Link, path: str, mode: int, body: AsyncIterator[bytes], token: str
 ) -> GuestFile:
-    """See GuestAgents.write_to_guest. `token`: makes the temporary file's name its own."""
+    """Implement GuestAgents.write_to_guest. `token` makes the temporary file's name unique."""
     directory = posixpath.dirname(path)
     temporary = posixpath.join(directory, f".blixard-{token}")
     done = False
@@ -43,17 +43,17 @@ async def write(
         _check(link, path, await shell.run(link, PREPARE, path, directory, temporary))
         size, sha256 = await _fill(link, temporary, body)
         finish = (temporary, path, f"{mode:o}", sha256)
-        said = await shell.run(link, FINISH, *finish, seconds=HASH_SECONDS)
-        _check(link, path, said)
+        result = await shell.run(link, FINISH, *finish, seconds=HASH_SECONDS)
+        _check(link, path, result)
         done = True
     finally:
         if not done:
             await uninterrupted(remove(link, temporary))
-    return GuestFile(size_bytes=size, mode=mode, sha256=sha256, verified=said.word == "verified")
+    return GuestFile(size_bytes=size, mode=mode, sha256=sha256, verified=result.word == "verified")
 
 
 async def _fill(link: Link, temporary: str, body: AsyncIterator[bytes]) -> tuple[int, str]:
-    """Write all of the body; its size and its SHA-256."""
+    """Write the entire body, and return its size and SHA-256."""
     hashed, size = hashlib.sha256(), 0
     async with _opened(link, temporary, "wb") as handle:
         async for piece in _pieces(body):
@@ -65,7 +65,7 @@ async def _fill(link: Link, temporary: str, body: AsyncIterator[bytes]) -> tuple
 
 
 async def _pieces(body: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """The body in pieces of one size, but for the last: each costs a turn of the agent."""
+    """Regroup the body into full-size pieces, because each piece costs an agent round trip."""
     held = bytearray()
     async for data in body:
         held += data
@@ -77,10 +77,10 @@ async def _pieces(body: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
 
 
 async def read(link: Link, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-    """See GuestAgents.read_from_guest."""
-    said = await shell.run(link, LOOK, path)
-    _check(link, path, said)
-    match = _SIZE_AND_MODE.fullmatch(said.output)
+    """Implement GuestAgents.read_from_guest."""
+    result = await shell.run(link, LOOK, path)
+    _check(link, path, result)
+    match = _SIZE_AND_MODE.fullmatch(result.output)
     if match is None:
         raise nonsense(link.name, "guest-exec")
     size, mode = int(match[1]), int(match[2], 8) & 0o7777
@@ -95,18 +95,18 @@ async def read(link: Link, path: str) -> AsyncGenerator[GuestFile | bytes, None]
             hashed.update(data)
             yield data
     sha256 = hashed.hexdigest()
-    said = await shell.run(link, HASH, path, str(size), seconds=HASH_SECONDS)
-    _check(link, path, said)
-    if said.word and not _SHA256.fullmatch(said.word):
+    result = await shell.run(link, HASH, path, str(size), seconds=HASH_SECONDS)
+    _check(link, path, result)
+    if result.word and not _SHA256.fullmatch(result.word):
         raise nonsense(link.name, "guest-exec")
-    if said.word and said.word != sha256:
+    if result.word and result.word != sha256:
         raise _changed(link, path)
-    yield GuestFile(size_bytes=size, mode=mode, sha256=sha256, verified=bool(said.word))
+    yield GuestFile(size_bytes=size, mode=mode, sha256=sha256, verified=bool(result.word))
 
 
 @asynccontextmanager
 async def _opened(link: Link, path: str, mode: str) -> AsyncIterator[int]:
-    """A handle of a file in the guest, which the agent would keep until its end."""
+    """Open a file in the guest and always close it; the agent would otherwise leak the handle."""
     handles: list[int] = []
 
     async def remember() -> None:
@@ -129,7 +129,7 @@ async def _let_go(link: Link, handle: int) -> None:
 
 
 async def remove(link: Link, temporary: str) -> None:
-    """Remove what a copy has made for itself in a guest, if that still answers."""
+    """Remove a copy's temporary path in the guest, if the guest still responds."""
     try:
         async with asyncio.timeout(CLEAN_SECONDS):
             await shell.run(link, CLEAN, "", temporary)
@@ -161,7 +161,7 @@ _WORDS = {
 
 
 def _check(link: Link, path: str, said: shell.Said) -> None:
-    """Raise what a script complained of."""
+    """Raise the error that a script reported, if any."""
     if said.status == 0:
         return
     code, problem = _WORDS.get(

@@ -1,6 +1,6 @@
-"""Directories to and from a guest: as one tar archive, which the guest's own tar reads or writes.
+"""Copies directories to and from a guest as a tar archive, using the guest's own tar.
 
-The archive lies in the guest meanwhile, so that both sides can hash it before anything is changed.
+The archive is stored in the guest temporarily, so both sides can hash it before anything changes.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from blixard.vm.serial import uninterrupted
 
 TAR_SECONDS = 3600.0
 
-_PLACES = ("/var/tmp", "/tmp", "/root")  # noqa: S108 - in the guest, where the name below is drawn
+_PLACES = ("/var/tmp", "/tmp", "/root")  # noqa: S108 - guest paths, used with a random name
 
 
 async def write(link: Link, path: str, body: AsyncIterator[bytes], token: str) -> GuestFile:
-    """See GuestAgents.write_directory. `token`: makes the temporary directory's name its own."""
+    """Implement GuestAgents.write_directory. `token` makes the temporary name unique."""
     name, parent = f".blixard-{token}", posixpath.dirname(path)
-    said = await shell.run(link, PLACE_FOR_UNPACKING, path, parent, name)
-    _check(link, path, said)
-    place = posixpath.join(path if said.word == "inside" else parent, name)
+    result = await shell.run(link, PLACE_FOR_UNPACKING, path, parent, name)
+    _check(link, path, result)
+    place = posixpath.join(path if result.word == "inside" else parent, name)
     try:
         archive = await copying.write(link, f"{place}/archive", 0o600, body, token)
         _check(link, path, await shell.run(link, UNPACK, place, path, seconds=TAR_SECONDS))
@@ -36,13 +36,13 @@ async def write(link: Link, path: str, body: AsyncIterator[bytes], token: str) -
 
 
 async def read(link: Link, path: str, token: str) -> AsyncGenerator[GuestFile | bytes, None]:
-    """See GuestAgents.read_directory."""
+    """Implement GuestAgents.read_directory."""
     name = f".blixard-{token}"
-    said = await shell.run(link, PLACE_FOR_PACKING, path, name, *_PLACES)
-    _check(link, path, said)
-    if said.word not in _PLACES:
+    result = await shell.run(link, PLACE_FOR_PACKING, path, name, *_PLACES)
+    _check(link, path, result)
+    if result.word not in _PLACES:
         raise nonsense(link.name, "guest-exec")
-    place = f"{said.word}/{name}"
+    place = f"{result.word}/{name}"
     try:
         _check(link, path, await shell.run(link, PACK, place, path, seconds=TAR_SECONDS))
         async with aclosing(copying.read(link, f"{place}/archive")) as parts:
@@ -61,7 +61,7 @@ _WORDS = {
 
 
 def _check(link: Link, path: str, said: shell.Said) -> None:
-    """Raise what a script complained of."""
+    """Raise the error that a script reported, if any."""
     if said.status == 0:
         return
     if said.word == "file":
@@ -70,6 +70,6 @@ def _check(link: Link, path: str, said: shell.Said) -> None:
         said.word, (Code.FAILED_PRECONDITION, f"cannot be copied: {shell.why(said)}")
     )
     if said.word == "clash":
-        what = told(said.output.removeprefix("clash"))
-        problem = f"is as it was: {what} is a directory on one side, and none on the other"
+        clashing_path = told(said.output.removeprefix("clash"))
+        problem = f"is as it was: {clashing_path} is a directory on one side, and none on the other"
     raise BlixardError(code, f"{path} in VM {link.name} {problem}", field="directory")

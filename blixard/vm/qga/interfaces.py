@@ -1,4 +1,4 @@
-"""A guest's network interfaces as its agent tells them, and which of them are its VM's cards. Pure.
+"""Parses the interfaces that a guest agent reports and matches them to the VM's NICs. No I/O.
 
 Source: qga/qapi-schema.json of QEMU (guest-network-get-interfaces).
 """
@@ -19,18 +19,20 @@ class Address(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Interface(msgspec.Struct, frozen=True, rename="kebab"):
-    """One interface; what has no hardware, such as a tunnel, may say no address of that."""
+    """A guest interface. Virtual interfaces, such as tunnels, may have no hardware address."""
 
     hardware_address: str = ""
     ip_addresses: tuple[Address, ...] = ()
 
 
 def of_cards(interfaces: Sequence[Interface], macs: Set[str]) -> Iterator[str]:
-    """The addresses under which the VM's own cards answer, those of a bridge or a bond over one
-    included: it has the card's MAC. Those of containers and of ``lo`` mean nothing outside.
+    """Yield the IP addresses of the VM's NICs.
 
-    :param macs: of the cards, in lower case.
+    A bridge or bond over a NIC has the NIC's MAC address, and so is included. Addresses of
+    containers and of ``lo`` are omitted, because they are meaningless outside the guest.
+
+    :param macs: the NICs' MAC addresses, in lower case.
     """
-    for one in interfaces:
-        if one.hardware_address.lower().replace("-", ":") in macs:
-            yield from (address.ip_address for address in one.ip_addresses)
+    for interface in interfaces:
+        if interface.hardware_address.lower().replace("-", ":") in macs:
+            yield from (address.ip_address for address in interface.ip_addresses)

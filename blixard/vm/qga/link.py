@@ -1,4 +1,4 @@
-"""One conversation with a QEMU guest agent, and what its commands look like.
+"""Defines a session with a QEMU guest agent, and the agent's replies and errors.
 
 Source: qga/qapi-schema.json of QEMU (guest-exec, guest-exec-status, guest-file-*).
 """
@@ -20,19 +20,22 @@ T = TypeVar("T")
 REASON_CHARACTERS_MAX = 300
 
 MESSAGE_BYTES_MAX = 128 * 1024
-"""Longest message to an agent. libvirt corrupts one that does not fit into the buffer of a Unix
-socket (208 KiB) at once: it begins it anew where the buffer was full (seen with 9.0)."""
+"""Maximum size of a message to an agent.
+
+libvirt corrupts a message that does not fit into the Unix socket buffer (208 KiB): when the buffer
+is full, it resends the message from the start (seen with 9.0).
+"""
 
 PIECE_BYTES = 48 * 1024
-"""How much of a file goes into one message; base64 makes it a third longer."""
+"""File bytes per message. Base64 adds a third."""
 
 THAW_SECONDS = 30.0
-"""How long a question waits for a guest whose file systems are frozen, as for a checkpoint."""
+"""How long a command waits while the guest's file systems are frozen, as for a checkpoint."""
 _FROZEN = "the agent is in frozen state"
 
 
 class Link(Protocol):
-    """Asks one guest's agent, one question at a time."""
+    """Sends commands to one guest agent, one at a time."""
 
     @property
     def name(self) -> str:
@@ -40,17 +43,17 @@ class Link(Protocol):
         ...
 
     async def ask(self, command: str, arguments: Mapping[str, Any], answer: type[T]) -> T:
-        """The agent's answer to one of its commands, checked to be an `answer`.
+        """Send a command and return the reply, validated as type `answer`.
 
-        Raises Refused where the agent answers with an error, FAILED_PRECONDITION where it cannot
-        be asked or answers nonsense, UNAVAILABLE where it does not answer in time. A link whose
-        agent did not answer once says so of every further question, at once.
+        Raises Refused if the agent returns an error, FAILED_PRECONDITION if the agent is
+        unreachable or the reply is malformed, and UNAVAILABLE on a timeout. After one timeout, all
+        further commands on the link fail immediately in the same way.
         """
         ...
 
 
 class Refused(BlixardError):
-    """The agent answered that it will not, or cannot; `reason` is what it said."""
+    """The agent returned an error. `reason` is the agent's sanitized message."""
 
     def __init__(self, name: str, command: str, reason: str) -> None:
         self.reason = told(reason)
@@ -69,7 +72,7 @@ class Refused(BlixardError):
 
 
 async def once_thawed(ask: Callable[[], Awaitable[T]]) -> T:
-    """The answer, asked for again while the guest is frozen: its agent does nothing meanwhile."""
+    """Call `ask`, retrying while the guest is frozen, because a frozen agent rejects commands."""
     now = asyncio.get_running_loop().time
     until = now() + THAW_SECONDS
     while True:
@@ -78,11 +81,11 @@ async def once_thawed(ask: Callable[[], Awaitable[T]]) -> T:
         except Refused as refused:
             if _FROZEN not in refused.reason or now() >= until:
                 raise
-        await asyncio.sleep(0.1)  # an agent announces no thaw
+        await asyncio.sleep(0.1)  # the agent sends no event on thaw
 
 
 def not_connected(name: str) -> BlixardError:
-    """Nobody in the guest has opened the agent's channel."""
+    """Return the error for a guest in which no agent has opened the channel."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"no guest agent is connected in VM {name}: install the package qemu-guest-agent in the "
@@ -92,7 +95,7 @@ def not_connected(name: str) -> BlixardError:
 
 
 def not_running(name: str) -> BlixardError:
-    """The guest executes nothing."""
+    """Return the error for a guest that is off or paused."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"VM {name} is off or paused: its guest agent answers while it runs",
@@ -101,7 +104,7 @@ def not_running(name: str) -> BlixardError:
 
 
 def silent(name: str, command: str) -> BlixardError:
-    """The agent did not answer; whether it will do what it was asked is not known."""
+    """Return the error for an agent timeout, after which the command's outcome is unknown."""
     return BlixardError(
         Code.UNAVAILABLE,
         f"the guest agent of {name} did not answer {command}: it, or the guest, hangs or went "
@@ -111,7 +114,7 @@ def silent(name: str, command: str) -> BlixardError:
 
 
 def nonsense(name: str, command: str) -> BlixardError:
-    """The agent answered what no agent would."""
+    """Return the error for a malformed reply."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"the guest agent of {name} gave an answer to {command} that is none",
@@ -120,7 +123,7 @@ def nonsense(name: str, command: str) -> BlixardError:
 
 
 def parsed(name: str, command: str, text: str, answer: type[T]) -> T:
-    """The value in an agent's reply; raises FAILED_PRECONDITION where it is no such thing."""
+    """Return the value in an agent's reply. Raises FAILED_PRECONDITION if it is malformed."""
     try:
         reply = msgspec.json.decode(text, type=dict[str, msgspec.Raw])
         return msgspec.json.decode(reply["return"], type=answer)
@@ -129,7 +132,7 @@ def parsed(name: str, command: str, text: str, answer: type[T]) -> T:
 
 
 def told(text: str) -> str:
-    """What a guest said, fit for a message: printable, on one line, and cut where it is long."""
+    """Sanitize text from a guest for a message: printable, on one line, and truncated."""
     cleaned = "".join(letter if letter.isprintable() else " " for letter in text[:2000])
     return " ".join(cleaned.split())[:REASON_CHARACTERS_MAX]
 
@@ -165,7 +168,7 @@ class Written(msgspec.Struct, frozen=True):
 
 
 def decoded(link: Link, command: str, text: str, limit: int) -> bytes:
-    """The bytes of a base64 text; nonsense where it is none, or longer than `limit` bytes."""
+    """Decode base64 from the agent. Raises `nonsense` if invalid or longer than `limit` bytes."""
     try:
         data = base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError) as error:
@@ -176,5 +179,5 @@ def decoded(link: Link, command: str, text: str, limit: int) -> bytes:
 
 
 def encoded(data: bytes) -> str:
-    """Bytes as the agent takes them."""
+    """Encode bytes as base64 for the agent."""
     return base64.b64encode(data).decode()

@@ -1,4 +1,4 @@
-"""A command in a guest: its output while it runs, and how it ended."""
+"""Runs a command in a guest, streams its output, and reports its exit status."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ _log = logging.getLogger(__name__)
 async def run_command(
     link: Link, command: GuestCommand, token: str
 ) -> AsyncGenerator[GuestOutput | GuestExit, None]:
-    """See GuestAgents.run_in_guest. `token`: makes the names of its files in the guest its own."""
-    running = _Running(link, command, f"/tmp/.blixard-{token}")  # noqa: S108 - it is the guest's
+    """Implement GuestAgents.run_in_guest. `token` makes the temporary file names unique."""
+    running = _Running(link, command, f"/tmp/.blixard-{token}")  # noqa: S108 - a guest path
     try:
-        # Not cut short: a command whose pid nobody learned could not be ended.
+        # Defer cancellation: without the pid, the command could not be killed.
         await uninterrupted(running.start())
         async with aclosing(running.output()) as outputs:
             async for output in outputs:
@@ -77,7 +77,7 @@ class _Running:
         )
 
     async def _write_input(self) -> None:
-        """The command's standard input, as a file."""
+        """Write the command's standard input to a file in the guest."""
         handle = await open_file(self._link, f"{self._directory}/in", "wb")
         for at in range(0, len(self._command.stdin), PIECE_BYTES):
             piece = self._command.stdin[at : at + PIECE_BYTES]
@@ -85,7 +85,7 @@ class _Running:
         await close_file(self._link, handle)
 
     async def output(self) -> AsyncGenerator[GuestOutput, None]:
-        """What is printed, until the command has ended and all is read."""
+        """Yield output until the command has ended and all output has been read."""
         loop = asyncio.get_running_loop()
         until = loop.time() + self._command.timeout_seconds
         delays = shell.delays()
@@ -106,7 +106,7 @@ class _Running:
                 await asyncio.sleep(min(next(delays), max(until - loop.time(), 0)))
 
     async def _look(self) -> bool:
-        """Whether the command has ended; what kept it from starting is raised."""
+        """Return whether the command has ended. Raise if it could not start."""
         if self._status is None:
             status = await shell.poll(self._link, self._pid)
             if not status.exited:
@@ -142,7 +142,7 @@ class _Running:
         )
 
     async def clean_up(self) -> None:
-        """End what still runs, and leave no file behind; where the agent is gone, they stay."""
+        """Kill the command if it still runs and remove its files, provided the agent responds."""
         if not self._begun:
             return
         try:
@@ -153,7 +153,7 @@ class _Running:
                 pid = str(self._pid) if running else ""
                 await shell.run(self._link, CLEAN, pid, self._directory)
                 if running:
-                    await shell.poll(self._link, self._pid)  # or the agent remembers it for ever
+                    await shell.poll(self._link, self._pid)  # lets the agent forget the process
         except (BlixardError, TimeoutError) as error:
             _log.warning("%s stays in VM %s: %s", self._directory, self._link.name, error)
 
@@ -168,14 +168,14 @@ class _Stream:
         self.size = 0
 
     async def read(self, *, last: bool) -> bytes:
-        """What was appended since; `last`: the file must be there by now."""
+        """Return the next appended bytes. With `last`, the file must already exist."""
         if self._handle is None:
             try:
                 self._handle = await open_file(self._link, self._path, "rb")
             except Refused:
                 if last:
                     raise
-                return b""  # the shell has not made it yet
+                return b""  # the shell has not created the file yet
         data = await read_file(self._link, self._handle, READ_BYTES)
         self.size += len(data)
         return data
@@ -187,27 +187,27 @@ class _Stream:
 
 
 async def open_file(link: Link, path: str, mode: str) -> int:
-    """A handle of a file in the guest."""
+    """Open a file in the guest and return its handle."""
     return await link.ask("guest-file-open", {"path": path, "mode": mode}, int)
 
 
 async def read_file(link: Link, handle: int, count: int) -> bytes:
-    """The next bytes, at most `count`; b'' where there are no more now."""
+    """Read at most `count` bytes; b'' at the current end of the file."""
     answer = await link.ask("guest-file-read", {"handle": handle, "count": count}, Read)
     data = decoded(link, "guest-file-read", answer.buf_b64, count)
     if not data and not answer.eof:
-        raise nonsense(link.name, "guest-file-read")  # or it would be asked for ever
+        raise nonsense(link.name, "guest-file-read")  # the caller would otherwise loop forever
     return data
 
 
 async def write_piece(link: Link, handle: int, piece: bytes) -> None:
     """Append at most PIECE_BYTES."""
-    asked = {"handle": handle, "buf-b64": encoded(piece)}
-    written = await link.ask("guest-file-write", asked, Written)
+    arguments = {"handle": handle, "buf-b64": encoded(piece)}
+    written = await link.ask("guest-file-write", arguments, Written)
     if written.count != len(piece):
         raise nonsense(link.name, "guest-file-write")
 
 
 async def close_file(link: Link, handle: int) -> None:
-    """Let go of a handle."""
+    """Close a file handle in the guest."""
     await link.ask("guest-file-close", {"handle": handle}, dict)

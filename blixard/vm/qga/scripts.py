@@ -1,22 +1,22 @@
-"""What the guest's own shell is asked to do around the agent's commands.
+"""Contains the shell scripts that supplement the guest agent's commands.
 
-The agent can start programs and read and write files, but cannot look at a file, rename one, or
-end a program. Each script is POSIX sh and gets everything that varies as an argument. The first
-word of its standard output says what kept it from its work, where that has a name.
+The agent can start programs and read and write files, but cannot stat or rename a file, or kill a
+process. Each script is POSIX sh and receives all variable data as arguments. For a known failure,
+the first word of the script's standard output names the cause.
 """
 
 from __future__ import annotations
 
-# Output goes to files, which are read while the command runs: what the agent would capture comes
-# at the end in one message, and one longer than libvirt takes costs the connection to the agent.
-# $1: a new directory.
+# Output goes to files, which are read while the command runs. The agent would return captured
+# output in one message at the end, and a message above libvirt's size limit breaks the connection
+# to the agent. $1: the directory to create.
 MAKE = r"""
 umask 077
 mkdir "$1" && : >"$1/in" && : >"$1/out" && : >"$1/err"
 """
 
-# $1: the directory; then the command. setsid gives the command a process group, so that what it
-# starts can be ended with it.
+# $1: the directory; then the command. setsid gives the command its own process group, so that its
+# children can be killed with it.
 RUN = r"""
 d=$1; shift
 command -v "$1" >/dev/null 2>&1 || { echo missing; exit 127; }
@@ -24,14 +24,14 @@ if command -v setsid >/dev/null 2>&1; then exec setsid "$@" <"$d/in" >>"$d/out" 
 exec "$@" <"$d/in" >>"$d/out" 2>>"$d/err"
 """
 
-# $1: pid of a command to end, or empty; $2: what to remove.
+# $1: the pid of a command to kill, or empty; $2: the path to remove.
 CLEAN = r"""
 [ -z "$1" ] || kill -KILL "-$1" 2>/dev/null || kill -KILL "$1" 2>/dev/null
 rm -rf "$2"
 """
 
-# $1: the file's final path, $2: its directory, $3: the temporary file to make. noclobber: a name
-# that somebody in the guest has put there is not followed.
+# $1: the file's final path, $2: its directory, $3: the temporary file to create. noclobber avoids
+# following a link that a user in the guest has planted.
 PREPARE = r"""
 if [ -d "$1" ]; then echo directory; exit 1; fi
 if [ ! -d "$2" ]; then echo parent; exit 1; fi
@@ -53,7 +53,7 @@ mv -f "$1" "$2" || exit 1
 echo "$verified"
 """
 
-# $1: a path. Prints its size and mode. A pipe must never be opened: it would hang the agent.
+# $1: a path. Prints its size and mode. Pipes are rejected, because opening one hangs the agent.
 LOOK = r"""
 if [ -d "$1" ]; then echo directory; exit 1; fi
 if [ ! -e "$1" ]; then echo missing; exit 1; fi
@@ -61,19 +61,19 @@ if [ ! -f "$1" ]; then echo special; exit 1; fi
 stat -L -c '%s %a' "$1"
 """
 
-# $1: a path, $2: how many bytes from its start. Prints nothing where the guest has no sha256sum.
+# $1: a path, $2: the number of leading bytes to hash. Prints nothing without sha256sum.
 HASH = r"""
 command -v sha256sum >/dev/null 2>&1 || exit 0
 head -c "$2" "$1" | sha256sum
 """
 
-# $1: seconds since 1970. What busybox and GNU have in common.
+# $1: seconds since 1970. This syntax works with both BusyBox and GNU date.
 SET_CLOCK = r"""
 date -u -s "@$1" >/dev/null
 """
 
-# $1: the directory to fill, $2: its parent, $3: the name of a new one to work in. That is made on
-# the file system that the files go to, so that each takes its name by a rename.
+# $1: the target directory, $2: its parent, $3: the name of a work directory to create. The work
+# directory is on the target's file system, so that files can be renamed into place.
 PLACE_FOR_UNPACKING = r"""
 command -v tar >/dev/null 2>&1 || { echo tar; exit 1; }
 umask 077
@@ -84,8 +84,8 @@ else echo parent; exit 1
 fi
 """
 
-# $1: where the archive is, $2: the directory to fill. Directories that are there keep their owners
-# and permissions, which tar itself would change. The first walk only looks for what is in the way.
+# $1: the work directory with the archive, $2: the target directory. Existing directories keep their
+# owners and permissions, which tar would change. The first walk only checks for conflicts.
 UNPACK = r"""
 walk() {
     for from in "$2"/* "$2"/.[!.]* "$2"/..?*; do
@@ -110,8 +110,8 @@ fi
 sync
 """
 
-# $1: the directory to copy, $2: the name of a new one to work in; then where that can be. Prints
-# where it is, which is not in the directory: not every tar can leave something out.
+# $1: the directory to copy, $2: the name of a work directory to create; then candidate parents.
+# Prints the chosen parent, which is outside $1 because not every tar can exclude a path.
 PLACE_FOR_PACKING = r"""
 if [ ! -e "$1" ]; then echo missing; exit 1; fi
 if [ ! -d "$1" ]; then echo file; exit 1; fi
@@ -128,8 +128,9 @@ done
 exit 1
 """
 
-# $1: where the archive is to be, $2: the directory. GNU's tar ends with 1 where a file changed
-# while it was read, as logs do. What it says is cut: the agent sends it in one message.
+# $1: the work directory for the archive, $2: the directory to pack. GNU tar exits with 1 if a file,
+# such as a log, changed while being read. Error output is truncated, because the agent sends it in
+# one message.
 PACK = r"""
 tar -c -f "$1/archive" -C "$2" . 2>"$1/errors" && exit 0
 [ $? = 1 ] && tar --version 2>/dev/null | grep -q GNU && exit 0

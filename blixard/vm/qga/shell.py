@@ -1,4 +1,4 @@
-"""Programs in a guest: started, polled, and their little output taken."""
+"""Starts shell scripts in a guest, polls them, and collects their short output."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.vm.qga.link import (
 )
 
 POLL_SECONDS = (0.02, 0.05, 0.1, 0.2)
-"""guest-exec-status has to be asked again and again: the agent has no events."""
+"""Delays between guest-exec-status calls. Polling is needed because the agent sends no events."""
 
 SCRIPT_SECONDS = 30.0
 ENVIRONMENT = {
@@ -28,7 +28,7 @@ _SCRIPT_OUTPUT_MAX = 64 * 1024
 
 
 class Said(NamedTuple):
-    """How a script ended and what it printed; `word` is the first of its standard output."""
+    """A script's exit status and output. `word` is the first word of its standard output."""
 
     status: int
     word: str
@@ -43,26 +43,26 @@ async def start(
     *,
     environment: Mapping[str, str] = ENVIRONMENT,
 ) -> int:
-    """Begin a script; its pid in the guest."""
-    asked: dict[str, object] = {
+    """Start a script and return its pid in the guest."""
+    exec_arguments: dict[str, object] = {
         "path": "/bin/sh",
         "arg": ["-c", script, "blixard", *arguments],
         "env": [f"{name}={value}" for name, value in environment.items()],
         "capture-output": True,
     }
-    started = await link.ask("guest-exec", asked, Started)
+    started = await link.ask("guest-exec", exec_arguments, Started)
     if started.pid <= 0:
         raise nonsense(link.name, "guest-exec")
     return started.pid
 
 
 async def poll(link: Link, pid: int) -> Status:
-    """What became of a program so far; the agent forgets one that it has told the end of."""
+    """Return a process's status. The agent forgets a process once it has reported the exit."""
     return await link.ask("guest-exec-status", {"pid": pid}, Status)
 
 
 def said(link: Link, status: Status) -> Said:
-    """What an ended script printed."""
+    """Decode the exit status and output of a finished script."""
     out, err = (
         decoded(link, "guest-exec-status", text, _SCRIPT_OUTPUT_MAX).decode(errors="replace")
         for text in (status.out_data, status.err_data)
@@ -72,7 +72,7 @@ def said(link: Link, status: Status) -> Said:
 
 
 async def run(link: Link, script: str, *arguments: str, seconds: float = SCRIPT_SECONDS) -> Said:
-    """Run a script to its end. Raises UNAVAILABLE where that takes longer than `seconds`."""
+    """Run a script to completion. Raises UNAVAILABLE if it takes longer than `seconds`."""
     loop = asyncio.get_running_loop()
     until = loop.time() + seconds
     pid = await start(link, script, arguments)
@@ -87,12 +87,12 @@ async def run(link: Link, script: str, *arguments: str, seconds: float = SCRIPT_
 
 
 def delays() -> Iterator[float]:
-    """How long to wait before the next look, and the next: without end."""
+    """Yield an endless sequence of delays between polls."""
     yield from POLL_SECONDS
     while True:
         yield POLL_SECONDS[-1]
 
 
 def why(answer: Said) -> str:
-    """What a script complained of, for a message."""
+    """Return a script's sanitized error output, or its exit status, for a message."""
     return told(answer.errors) or f"status {answer.status}"
