@@ -59,7 +59,7 @@ class _Answer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def send(
-    connection: socket.socket,
+    way: socket.socket,
     files: Mapping[str, Path],
     notes: bytes,
     *,
@@ -75,64 +75,64 @@ def send(
     total = sum(_allocated(files[packed.name]) for packed in unique_files)
     done, begun = 0, time.monotonic()
     try:
-        _put(connection, msgspec.msgpack.encode(letter))
+        _put(way, msgspec.msgpack.encode(letter))
         for packed in unique_files:
             with files[packed.name].open("rb") as file:
                 for offset, length in _slices(file.fileno(), packed.size_bytes):
                     if not going(done, max(total, done)):
                         return False
-                    if _is_answered(connection):  # an early reply is an error
-                        return _heed(connection)
-                    connection.sendall(_RUN.pack(offset, length))
-                    _send_run(connection, file.fileno(), offset, length)
+                    if _is_answered(way):  # an early reply is an error
+                        return _heed(way)
+                    way.sendall(_RUN.pack(offset, length))
+                    _send_run(way, file.fileno(), offset, length)
                     done += length
                     if bytes_per_second:
                         time.sleep(max(0.0, begun + done / bytes_per_second - time.monotonic()))
-            connection.sendall(_RUN.pack(0, 0))
-        return _heed(connection) and going(done, done)
+            way.sendall(_RUN.pack(0, 0))
+        return _heed(way) and going(done, done)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
         raise _cut(error) from error
 
 
-def take(connection: socket.socket, place: Callable[[str], Path]) -> Letter:
+def take(way: socket.socket, place: Callable[[str], Path]) -> Letter:
     """Receive files and store them durably. The source then waits for `answer`.
 
     :param place: returns the path for a file name; raises BlixardError for an unexpected name.
     :raises BlixardError: if the transfer is incomplete.
     """
     try:
-        letter = msgspec.msgpack.decode(_get(connection), type=Letter)
+        letter = msgspec.msgpack.decode(_get(way), type=Letter)
         for packed in letter.files:
             if packed.same_as:
                 _link(place(packed.same_as), place(packed.name))
             else:
-                _write(connection, place(packed.name), packed.size_bytes)
+                _write(way, place(packed.name), packed.size_bytes)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
         raise _cut(error) from error
     return letter
 
 
-def answer(connection: socket.socket, problem: BlixardError | None) -> None:
+def answer(way: socket.socket, problem: BlixardError | None) -> None:
     """Send the result to the source, and wait until the source disconnects."""
     reply = _Answer()
     if problem is not None:
         reply = _Answer(code=problem.code.value, message=problem.message)
     try:
-        _put(connection, msgspec.msgpack.encode(reply))
-        while connection.recv(_BUFFER_BYTES):
+        _put(way, msgspec.msgpack.encode(reply))
+        while way.recv(_BUFFER_BYTES):
             pass  # discard data that was already in flight
     except OSError as error:
         raise _cut(error) from error
 
 
-def _is_answered(connection: socket.socket) -> bool:
+def _is_answered(way: socket.socket) -> bool:
     poll = select.poll()
-    poll.register(connection, select.POLLIN)
+    poll.register(way, select.POLLIN)
     return bool(poll.poll(0))
 
 
-def _heed(connection: socket.socket) -> bool:
-    reply = msgspec.msgpack.decode(_get(connection), type=_Answer)
+def _heed(way: socket.socket) -> bool:
+    reply = msgspec.msgpack.decode(_get(way), type=_Answer)
     if reply.code:
         raise BlixardError(Code(reply.code), f"the target says: {reply.message}")
     return True
@@ -156,7 +156,7 @@ def _link(file: Path, other: Path) -> None:
         raise translate_os_error(error, f"linking {other}") from error
 
 
-def _write(connection: socket.socket, path: Path, size_bytes: int) -> None:
+def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
     """Receive one file. Translate disk errors, so they do not look like a lost connection."""
     buffer = memoryview(bytearray(_BUFFER_BYTES))
     try:
@@ -167,13 +167,13 @@ def _write(connection: socket.socket, path: Path, size_bytes: int) -> None:
     try:
         os.ftruncate(fd, size_bytes)
         while True:
-            offset, left = _RUN.unpack(_exactly(connection, _RUN.size))
+            offset, left = _RUN.unpack(_exactly(way, _RUN.size))
             if not left:
                 break
             if offset + left > size_bytes:
                 raise BlixardError(Code.INVALID_ARGUMENT, f"{path.name} is longer than was said")
             while left:
-                count = connection.recv_into(buffer, min(left, len(buffer)))
+                count = way.recv_into(buffer, min(left, len(buffer)))
                 if not count:
                     raise EOFError("in the middle of a file")
                 _pwrite(fd, buffer[:count], offset, path)
@@ -208,29 +208,29 @@ def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:
             yield offset, min(SLICE_BYTES, end - offset)
 
 
-def _send_run(connection: socket.socket, fd: int, offset: int, length: int) -> None:
+def _send_run(way: socket.socket, fd: int, offset: int, length: int) -> None:
     while length:
-        count = os.sendfile(connection.fileno(), fd, offset, length)
+        count = os.sendfile(way.fileno(), fd, offset, length)
         if not count:
             raise EOFError("a file became shorter while it was sent")
         offset, length = offset + count, length - count
 
 
-def _put(connection: socket.socket, message: bytes) -> None:
-    connection.sendall(_LENGTH.pack(len(message)) + message)
+def _put(way: socket.socket, message: bytes) -> None:
+    way.sendall(_LENGTH.pack(len(message)) + message)
 
 
-def _get(connection: socket.socket) -> bytes:
-    (length,) = _LENGTH.unpack(_exactly(connection, _LENGTH.size))
+def _get(way: socket.socket) -> bytes:
+    (length,) = _LENGTH.unpack(_exactly(way, _LENGTH.size))
     if length > LETTER_BYTES_MAX:
         raise EOFError(f"a letter of {length} bytes")
-    return _exactly(connection, length)
+    return _exactly(way, length)
 
 
-def _exactly(connection: socket.socket, count: int) -> bytes:
+def _exactly(way: socket.socket, count: int) -> bytes:
     data = bytearray()
     while len(data) < count:
-        part = connection.recv(min(count - len(data), _BUFFER_BYTES))
+        part = way.recv(min(count - len(data), _BUFFER_BYTES))
         if not part:
             raise EOFError("the other end has hung up")
         data += part

@@ -104,7 +104,7 @@ async def rebase_qcow2(
     timeout_seconds: float = TIMEOUT_SECONDS,
     sandbox: Sandbox | None = None,
 ) -> None:
-    """Write another path of the same base into an image's header. The base is not opened.
+    """Update the path of the base image in an image's header, without opening the base.
 
     Raises as `run_on`.
     """
