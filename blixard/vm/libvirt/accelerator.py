@@ -1,7 +1,7 @@
-"""Finding out whether guests can run on KVM, by running one.
+"""Detects whether KVM works by running a tiny guest.
 
-A device node, and even a vCPU that can be created, prove nothing: on hosts that are themselves
-virtual, guests have been seen to spin there for ever.
+The existence of /dev/kvm, or even of a vCPU, proves nothing: on some nested hosts, guests spin
+forever.
 """
 
 from __future__ import annotations
@@ -34,24 +34,24 @@ _CODE = bytes(
         *(0xEB, 0xFD),  # jmp to the hlt
     )
 )
-# The BIOS refuses to boot from a disk without a whole cylinder.
+# The BIOS refuses to boot from a disk that is smaller than one cylinder.
 _DISK_BYTES = 1 << 20
 BOOT_DISK = (_CODE.ljust(510, b"\0") + b"\x55\xaa").ljust(_DISK_BYTES, b"\0")
 
 
 def cpu_flags() -> frozenset[str]:
-    """The flags of this host's CPU, among the other words of /proc/cpuinfo."""
+    """Return all words in /proc/cpuinfo, which include the CPU flags."""
     return frozenset(Path("/proc/cpuinfo").read_text(errors="replace").split())
 
 
 async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS) -> Accelerator:
-    """KVM if a guest ran on it just now; else TCG.
+    """Return KVM if a test guest runs on it, and otherwise TCG.
 
-    On some virtual hosts KVM runs a guest fifty times slower than TCG does. There both run side by
-    side, and KVM must not be much slower. A physical host skips that comparison, which it could
-    only lose by chance, as under the load of a boot.
+    On some virtual hosts KVM is fifty times slower than TCG. A virtual host therefore runs both
+    concurrently and rejects KVM if it is much slower. A physical host skips the comparison, which
+    KVM could lose there only by chance, such as under load during boot.
 
-    :param timeout_seconds: for each guest on a virtual host.
+    :param timeout_seconds: the time limit for each guest on a virtual host.
 
     Raises FAILED_PRECONDITION if QEMU is not installed.
     """
@@ -68,9 +68,9 @@ async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
         kvm = group.create_task(run(Accelerator.KVM))
         emulated = await run(Accelerator.TCG)
         now = time.monotonic()
-        # Without a pace to hold KVM against, a guest that ends at all is believed.
-        patience = SLOWER_THAN_TCG * (now - started) + SLACK_SECONDS if emulated else None
-        await asyncio.wait({kvm}, timeout=patience)
+        # If TCG failed, there is no baseline, so accept any KVM guest that finishes.
+        kvm_timeout = SLOWER_THAN_TCG * (now - started) + SLACK_SECONDS if emulated else None
+        await asyncio.wait({kvm}, timeout=kvm_timeout)
         kvm.cancel()
     return Accelerator.KVM if not kvm.cancelled() and kvm.result() else Accelerator.TCG
 
@@ -78,7 +78,7 @@ async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
 async def runs_guest(
     accelerator: Accelerator, *, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
 ) -> bool:
-    """Whether a tiny guest gets through the BIOS to its boot sector and out again in time."""
+    """Return whether a tiny guest boots through the BIOS and exits within the timeout."""
     with tempfile.TemporaryDirectory(prefix="blixard-probe-") as directory:
         disk = Path(directory) / "boot"
         await asyncio.to_thread(disk.write_bytes, BOOT_DISK)
@@ -96,7 +96,7 @@ async def _exit_status(
             *("-device", f"isa-debug-exit,iobase={_EXIT_PORT:#x},iosize=4"),
             *("-blockdev", f"driver=file,node-name=boot,filename={disk.name}"),
             *("-device", "ide-hd,drive=boot"),
-            cwd=disk.parent,  # a path in an option would need QEMU's escapes
+            cwd=disk.parent,  # a full path would need QEMU's option escaping
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,

@@ -1,7 +1,7 @@
-"""Noticing that a guest's address may have changed, which libvirt has no event for.
+"""Detects possible changes of a guest's IP address, for which libvirt has no event.
 
-DHCP leases: libvirt's helper of dnsmasq rewrites a network's status file with each lease, and
-inotify tells of that. Neighbours: rtnetlink. Nothing is polled.
+Nothing is polled. libvirt's dnsmasq helper rewrites a network's status file for each DHCP lease,
+which inotify reports. Changes to the neighbour table come from rtnetlink.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from blixard.aiokit.filewatch import FileWatch
 from blixard.model.errors import BlixardError, Code
 from blixard.vm.neighbours import NeighbourWatch
 
-# Where the network driver keeps them (LOCALSTATEDIR of every distribution's build).
+# The network driver's lease directory (the same LOCALSTATEDIR in every distribution).
 LEASES = Path("/var/lib/libvirt/dnsmasq")
 RETRY_SECONDS_MIN = 0.5
 RETRY_SECONDS_MAX = 60.0
@@ -26,7 +26,7 @@ Leases = dict[str, tuple[str, ...]]
 
 
 class AddressWatch:
-    """Tells which domain to look at, until closed.
+    """Reports the domains whose addresses may have changed, until closed.
 
     :param leases: reads the addresses leased on the network ``nat``, by MAC.
     :param changed: called on the event loop with a domain's uuid.
@@ -47,7 +47,7 @@ class AddressWatch:
         self._task: asyncio.Task[None] | None = None
 
     def open(self) -> None:
-        """Start."""
+        """Start watching."""
         try:
             self._neighbours.open()
         except OSError as error:
@@ -55,7 +55,7 @@ class AddressWatch:
         self.follow_leases()
 
     async def close(self) -> None:
-        """Stop. Ok when not open. Raises what ended the watching of leases early."""
+        """Stop watching. Idempotent. Raises the error, if any, that ended the lease watcher."""
         self._neighbours.close()
         task, self._task = self._task, None
         if task is None:
@@ -66,27 +66,27 @@ class AddressWatch:
             raise ended
 
     def follow_leases(self) -> None:
-        """Watch the leases; ok when that is so already.
+        """Start the lease watcher unless it is running.
 
-        It ends by itself where libvirt has never had a network, or cannot have one.
+        The watcher exits if libvirt has never had a network or does not support networks.
         """
         if self._task is None or self._task.done():
             self._task = asyncio.get_running_loop().create_task(self._follow_leases())
 
     def owns(self, uuid: str, macs: Iterable[str]) -> None:
-        """A domain has, or is about to have, cards with these MACs."""
+        """Record that a domain has, or is about to have, NICs with these MAC addresses."""
         self._owners.update(dict.fromkeys(macs, uuid))
 
     def macs(self, uuid: str) -> tuple[str, ...]:
-        """Those of the cards that a domain has or had."""
+        """Return the MAC addresses of a domain's current and former NICs."""
         return tuple(mac for mac, owner in self._owners.items() if owner == uuid)
 
     def forget(self, uuid: str) -> None:
-        """A domain is gone."""
+        """Drop the MAC addresses of a removed domain."""
         self._owners = {mac: owner for mac, owner in self._owners.items() if owner != uuid}
 
     def _seen(self, mac: str) -> None:
-        if not mac:  # some were missed: it can have been any
+        if not mac:  # notifications were lost, so any domain may have changed
             for uuid in sorted(set(self._owners.values())):
                 self._changed(uuid)
         elif mac in self._owners:
@@ -108,7 +108,7 @@ class AddressWatch:
             _log.info("leases are not followed: %s", error)
 
     async def _read_at_last(self) -> Leases:
-        """The leases, as soon as libvirt answers. :raises BlixardError: where it never will."""
+        """Read the leases, retrying while libvirt is unavailable. Other errors propagate."""
         delay = RETRY_SECONDS_MIN
         while True:
             try:

@@ -1,8 +1,8 @@
-"""Guest agents through libvirt: bounded in time, in number, and apart from everything else.
+"""Calls guest agents through libvirt, with timeouts, concurrency limits and isolation.
 
-An agent that does not answer keeps a call, and with it one of libvirtd's workers, until its
-time is up. So these calls never go over the backend's own connection, each conversation has a
-connection and a thread of its own, and only a few of them may wait for an answer at once.
+A call to an unresponsive agent occupies a libvirtd worker until it times out. Agent calls therefore
+never use the backend's main connection. Each session has its own connection and thread, and only a
+few sessions may wait for a reply at once.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ from blixard.vm.qga.link import (
 T = TypeVar("T")
 
 ANSWER_SECONDS = 10
-"""How long an agent may take for one answer; its programs run on by themselves meanwhile."""
+"""Timeout for one agent reply. Programs that the agent has started are not limited by it."""
 
 ADDRESSES_SECONDS = 5
 WAITING_MAX = 6
-"""How many answers are waited for at once: libvirtd has 20 workers for all its clients."""
+"""Maximum concurrent agent calls, because libvirtd has 20 workers for all of its clients."""
 
 LINKS_MAX = 32
 LINKS_PER_GUEST_MAX = 8
@@ -63,21 +63,22 @@ AWAY = {
     libvirt.VIR_ERR_OPERATION_TIMEOUT,
     AGENT_COMMAND_TIMEOUT,
 }
-"""The codes that say that an agent did not answer, or went away before it did."""
+"""Error codes for an agent that timed out or disconnected before replying."""
 
 _log = logging.getLogger(__name__)
 
 
 def message(command: str, arguments: Mapping[str, Any]) -> str:
-    """A question as the agent reads it. Pure. Raises INVALID_ARGUMENT for one that is too long.
+    """Encode an agent command as JSON. No I/O. Raises INVALID_ARGUMENT if it is too long.
 
-    In ASCII: libvirt 11.3 refuses other characters as they are. They take up to three times the
-    room so, and what would only be too long for that stays as older versions take it.
+    Non-ASCII characters are escaped, because libvirt 11.3 rejects them otherwise. Escaping can
+    triple their size, so a message that only fits unescaped is sent unescaped, which older versions
+    accept.
     """
-    question = {"execute": command} | ({"arguments": dict(arguments)} if arguments else {})
-    text = json.dumps(question)
+    request = {"execute": command} | ({"arguments": dict(arguments)} if arguments else {})
+    text = json.dumps(request)
     if len(text) > MESSAGE_BYTES_MAX:
-        text = json.dumps(question, ensure_ascii=False)
+        text = json.dumps(request, ensure_ascii=False)
     if len(text.encode()) > MESSAGE_BYTES_MAX:
         raise BlixardError(
             Code.INVALID_ARGUMENT,
@@ -88,10 +89,11 @@ def message(command: str, arguments: Mapping[str, Any]) -> str:
 
 
 def refusal(error: libvirt.libvirtError, command: str) -> str | None:
-    """What an agent said that refused a command; None where it was something else that failed.
+    """Return the agent's message if the agent rejected the command; None for other errors.
 
-    libvirt 9.0 has no code for it: "unable to execute QEMU agent command 'guest-exec': ...", in
-    libvirtd's language. All of them have the command and a colon before the agent's words.
+    libvirt 9.0 has no error code for this, only the localized text "unable to execute QEMU agent
+    command 'guest-exec': ...". Every translation has the command and a colon before the agent's
+    message.
     """
     if error.get_error_code() not in {libvirt.VIR_ERR_INTERNAL_ERROR, AGENT_COMMAND_FAILED}:
         return None
@@ -103,27 +105,27 @@ def refusal(error: libvirt.libvirtError, command: str) -> str | None:
 
 
 class Turns:
-    """Lets few calls to agents wait at once, and of one guest's a single one.
+    """Limits concurrent agent calls: a few in total, and one per guest.
 
-    libvirt would queue the calls of one guest itself, each on a worker of libvirtd.
+    libvirt would also queue the calls for one guest, but each would occupy a libvirtd worker.
     """
 
     def __init__(self) -> None:
         self._all = asyncio.Semaphore(WAITING_MAX)
-        # A lock lives as long as somebody holds it or waits for it.
+        # A lock is kept only while a task holds it or waits for it.
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._links: Counter[str] = Counter()
 
     @asynccontextmanager
     async def turn(self, uuid: str) -> AsyncIterator[None]:
-        """The right to ask that guest's agent."""
+        """Acquire the right to send one command to the guest's agent."""
         lock = self._locks.setdefault(uuid, asyncio.Lock())
         async with lock, self._all:
             yield
 
     @asynccontextmanager
     async def link(self, uuid: str) -> AsyncIterator[None]:
-        """The right to a conversation. Raises RESOURCE_EXHAUSTED where there are too many."""
+        """Reserve a session slot. Raises RESOURCE_EXHAUSTED if there are too many sessions."""
         if self._links.total() >= LINKS_MAX or self._links[uuid] >= LINKS_PER_GUEST_MAX:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
@@ -141,9 +143,9 @@ class Turns:
 
 
 class LibvirtLink:
-    """A Link (blixard.vm.qga.link) to one domain's agent. `close` it, also where `open` failed.
+    """A blixard.vm.qga.link.Link to one domain's agent. Call `close` even if `open` failed.
 
-    :param timeout_seconds: after which a call to libvirtd itself counts as unanswered.
+    :param timeout_seconds: the timeout for calls to libvirtd itself.
     """
 
     def __init__(self, uri: str, uuid: str, turns: Turns, *, timeout_seconds: float) -> None:
@@ -154,17 +156,17 @@ class LibvirtLink:
         self._thread = CallThreads("libvirt-agent", 1)
         self._lost: BlixardError | None = None
         self._answered = False
-        # Touched by the link's own thread alone.
+        # Accessed only from the link's thread.
         self._connect: Any = None
         self._domain: Any = None
         self.name = uuid
 
     async def open(self, owner: str) -> None:
-        """Connect. Raises NOT_FOUND, and UNAVAILABLE where libvirtd does not answer."""
+        """Connect. Raises NOT_FOUND, or UNAVAILABLE if libvirtd does not respond."""
         self.name = await self._call("reach the guest agent", partial(self._open, owner), 0)
 
     async def ask(self, command: str, arguments: Mapping[str, Any], answer: type[T]) -> T:
-        """See Link."""
+        """Implement Link.ask."""
         if self._lost is not None:
             raise self._lost
         text = message(command, arguments)
@@ -182,12 +184,12 @@ class LibvirtLink:
             raise
 
     async def addresses(self) -> tuple[str, ...]:
-        """The guest's own addresses; raises as `ask` does."""
+        """Return the guest's IP addresses. Raises as `ask` does."""
         async with self._turns.turn(self._uuid):
             return await self._call("tell its addresses", self._addresses, ADDRESSES_SECONDS)
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close the connection and stop the thread."""
         try:
             await self._call("let the guest agent go", self._hang_up, 0)
         except BlixardError as error:
@@ -196,7 +198,7 @@ class LibvirtLink:
             self._thread.stop()
 
     async def _call(self, operation: str, function: Callable[[], T], seconds: float) -> T:
-        """Run in the link's thread; `seconds` is what the guest may take of the time."""
+        """Run `function` in the link's thread. `seconds` is the extra time for the guest."""
         return await answer_of(
             self._thread.submit(function),
             uri=self._uri,
@@ -214,24 +216,24 @@ class LibvirtLink:
 
     def _ask(self, command: str, text: str, answer: type[T]) -> T:
         try:
-            said = libvirt_qemu.qemuAgentCommand(self._domain, text, ANSWER_SECONDS, 0)
+            reply = libvirt_qemu.qemuAgentCommand(self._domain, text, ANSWER_SECONDS, 0)
         except libvirt.libvirtError as error:
             raise self._explained(error, command) from error
         self._answered = True
-        return parsed(self.name, command, said, answer)
+        return parsed(self.name, command, reply, answer)
 
     def _addresses(self) -> tuple[str, ...]:
-        # With a time limit of its own. That of the domain is everybody's: a backup program whose
-        # thaw is given up early leaves the guest frozen.
+        # Use a per-call timeout. The domain's agent timeout applies to all clients, and lowering it
+        # could time out a backup program's thaw and leave the guest frozen.
         try:
-            said = libvirt_qemu.qemuAgentCommand(
+            reply = libvirt_qemu.qemuAgentCommand(
                 self._domain, f'{{"execute": "{INTERFACES}"}}', ADDRESSES_SECONDS, 0
             )
             definition = read_definition(self._domain.XMLDesc())
         except libvirt.libvirtError as error:
             raise self._explained(error, INTERFACES) from error
         macs = {card.mac for card in definition.cards} if definition else set()
-        found = parsed(self.name, INTERFACES, said, list[Interface])
+        found = parsed(self.name, INTERFACES, reply, list[Interface])
         return told_addresses(of_cards(found, macs))
 
     def _explained(self, error: libvirt.libvirtError, command: str) -> BlixardError:
@@ -245,8 +247,8 @@ class LibvirtLink:
         return translate(error, f"ask the guest agent of {self.name} for {command}")
 
     def _was_there(self) -> bool:
-        """Whether an agent had its channel open when it was asked."""
-        # One that answered before went away amid what it was doing; so did one whose QEMU hangs.
+        """Return whether an agent was connected when the command was sent."""
+        # An earlier reply or a hung QEMU means that the agent was lost during the command.
         return (
             self._answered
             or is_held_up(self._domain)

@@ -1,8 +1,8 @@
-"""What is known of each guest's agent: kept up to date beside the looks at domains, never in them.
+"""Tracks the state of each guest's agent in background tasks.
 
-A look at a domain must not wait for its guest, so it takes what is known here. That an agent
-comes or goes is an event; that an address changes is not, so a connected agent is asked again
-from time to time.
+Observing a domain must never wait for its guest, so observations use the state cached here. libvirt
+sends an event when an agent connects or disconnects, but not when an address changes, so connected
+agents are polled.
 """
 
 from __future__ import annotations
@@ -16,12 +16,14 @@ from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
 
 SETTLE_SECONDS = 1.0
-"""The least time between two looks. It doubles with each change, until there is a minute of
-quiet: a guest that opens and closes its channel without end must not become a stream of changes,
-each of which is replicated."""
+"""The minimum interval between two polls.
+
+The interval doubles with each change until a minute passes without activity. This keeps a flapping
+agent from causing a stream of changes, each of which would be replicated.
+"""
 
 EAGER_SECONDS = (2.0, 4.0, 8.0, 15.0, 30.0)
-"""A guest whose agent knows no address yet is asked after so long, and then so long."""
+"""Successive polling intervals for an agent that has not reported an address yet."""
 
 REFRESH_SECONDS = 60.0
 
@@ -29,7 +31,7 @@ _log = logging.getLogger(__name__)
 
 
 class Known(NamedTuple):
-    """Of one guest: whether its agent is connected, and the addresses that it told last."""
+    """The cached state of one guest's agent, with the addresses that it last reported."""
 
     connected: bool = False
     addresses: tuple[str, ...] = ()
@@ -39,11 +41,11 @@ NOTHING = Known()
 
 
 class AgentWatch:
-    """One watcher a guest that is on.
+    """Runs one watcher for each active guest.
 
-    :param connected: whether the agent of a domain has its channel open.
-    :param addresses: asks the agent; may take seconds, and raises BlixardError.
-    :param on_change: called with the uuid when what is known has changed.
+    :param connected: returns whether a domain's agent has its channel open.
+    :param addresses: queries the agent; may take seconds, and raises BlixardError.
+    :param on_change: called with the uuid when the cached state has changed.
     """
 
     def __init__(
@@ -59,7 +61,7 @@ class AgentWatch:
         self._watchers: dict[str, _Watcher] = {}
 
     def known(self, uuid: str, *, on: bool) -> Known:
-        """What is known of the guest; one that is on is watched from now on, others no longer."""
+        """Return the cached state. Start watching the guest if it is `on`; otherwise stop."""
         if not on:
             self.forget(uuid)
             return NOTHING
@@ -71,22 +73,22 @@ class AgentWatch:
         return watcher.known
 
     def ring(self, uuid: str) -> None:
-        """The guest's agent came or went."""
+        """Wake the guest's watcher because the agent connected or disconnected."""
         if (watcher := self._watchers.get(uuid)) is not None:
             watcher.bell.set()
 
     def ring_all(self) -> None:
-        """Events may have been missed."""
+        """Wake all watchers because events may have been missed."""
         for watcher in self._watchers.values():
             watcher.bell.set()
 
     def forget(self, uuid: str) -> None:
-        """The guest is off or gone."""
+        """Stop watching a guest that is off or removed."""
         if (watcher := self._watchers.pop(uuid, None)) is not None and watcher.task is not None:
             watcher.task.cancel()
 
     async def close(self) -> None:
-        """Watch nothing any more."""
+        """Stop all watchers."""
         tasks = [watcher.task for watcher in self._watchers.values() if watcher.task is not None]
         self._watchers.clear()
         for task in tasks:
@@ -103,14 +105,14 @@ class AgentWatch:
                 watcher.known = known
                 self._on_change(uuid)
                 settle = min(2 * settle, REFRESH_SECONDS)
-            patience: float | None = None
+            poll_seconds: float | None = None
             if known.connected:
                 waiting = not known.addresses and eager < len(EAGER_SECONDS)
-                patience = EAGER_SECONDS[eager] if waiting else REFRESH_SECONDS
+                poll_seconds = EAGER_SECONDS[eager] if waiting else REFRESH_SECONDS
             eager = eager + 1 if known.connected and not known.addresses else 0
             await asyncio.sleep(settle)
             began = loop.time()
-            await _rung(watcher.bell, patience)
+            await _rung(watcher.bell, poll_seconds)
             if loop.time() - began >= REFRESH_SECONDS:
                 settle = SETTLE_SECONDS
 
@@ -124,13 +126,13 @@ class AgentWatch:
         try:
             return Known(True, await self._addresses(uuid))
         except BlixardError as error:
-            # It hangs, is paused, or lies: what it said last stays until it says otherwise.
+            # The agent is hung, paused or misbehaving. Keep its last reported addresses.
             _log.info("the guest agent of %s did not tell its addresses: %s", uuid, error)
             return Known(True, before.addresses)
 
 
 async def _rung(bell: asyncio.Event, patience: float | None) -> None:
-    """Wait for the bell, or until patience (seconds) is at its end."""
+    """Wait until `bell` is set, for at most `patience` seconds."""
     try:
         async with asyncio.timeout(patience):
             await bell.wait()

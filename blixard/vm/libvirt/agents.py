@@ -1,4 +1,4 @@
-"""GuestAgents of the libvirt backend."""
+"""Implements blixard.vm.agent.GuestAgents for the libvirt backend."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from blixard.vm.qga.running import run_command
 from blixard.vm.serial import uninterrupted
 
 LOOKS_MAX = 2
-"""How many guests are asked for their addresses, or given the time, at once."""
+"""Maximum concurrent address queries and clock corrections."""
 
 _TOKEN_BYTES = 8
 
 
 class LibvirtAgents:
-    """What the agents in the guests of one libvirtd do. See GuestAgents."""
+    """Runs guest agent operations for the domains of one libvirtd. See GuestAgents."""
 
     def __init__(self, uri: str, owner: str, *, timeout_seconds: float) -> None:
         self._uri = uri
@@ -42,12 +42,12 @@ class LibvirtAgents:
                 yield output
 
     async def write(self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]) -> GuestFile:
-        """Put a file into a guest."""
+        """Write a file in a guest."""
         async with self._turns.link(uuid), self._link(uuid) as link:
             return await copying.write(link, path, mode, body, _token())
 
     async def read(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-        """A file of a guest."""
+        """Read a file from a guest."""
         async with (
             self._turns.link(uuid),
             self._link(uuid) as link,
@@ -62,7 +62,7 @@ class LibvirtAgents:
             return await directories.write(link, path, body, _token())
 
     async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-        """An archive of a directory of a guest."""
+        """Read a guest's directory as an archive."""
         async with (
             self._turns.link(uuid),
             self._link(uuid) as link,
@@ -72,12 +72,12 @@ class LibvirtAgents:
                 yield part
 
     async def addresses(self, uuid: str) -> tuple[str, ...]:
-        """The guest's own addresses. Not counted among the conversations."""
+        """Return the guest's IP addresses. Does not count toward the session limit."""
         async with self._looking, self._link(uuid) as link:
             return await link.addresses()
 
     async def catch_up(self, uuid: str) -> float:
-        """Give a guest that stood still the time. Not counted among the conversations."""
+        """Correct the clock of a resumed guest. Does not count toward the session limit."""
         async with self._looking, self._link(uuid) as link:
             return await clock.catch_up(link)
 

@@ -1,4 +1,4 @@
-"""Waiting for what a thread asked of libvirtd, never without limit."""
+"""Awaits libvirt calls that run in threads, always with a timeout."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ T = TypeVar("T")
 
 
 async def answer_of(future: Future[T], *, uri: str, operation: str, seconds: float) -> T:
-    """The result of a call that a thread makes.
+    """Return the result of a call that runs in a thread.
 
     :param operation: completes the sentence "libvirt could not ...".
 
-    Raises the translation of a libvirtError, and UNAVAILABLE when no answer came in time; the call
-    may then still take effect later.
+    Raises a translated libvirtError, or UNAVAILABLE on a timeout. A call that timed out may still
+    take effect later.
     """
     try:
         async with asyncio.timeout(seconds):
@@ -32,7 +32,7 @@ async def answer_of(future: Future[T], *, uri: str, operation: str, seconds: flo
 
 
 def unavailable(uri: str, problem: str) -> BlixardError:
-    """libvirtd cannot be asked now."""
+    """Return the retryable error for a libvirtd that cannot be reached."""
     return BlixardError(
         Code.UNAVAILABLE, f"libvirt at {uri} {problem}", retry_after=RETRY_AFTER_SECONDS
     )

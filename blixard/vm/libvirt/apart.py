@@ -1,8 +1,8 @@
-"""Calls that may wait for a guest, each over a connection of its own.
+"""Runs each call that may wait for a guest on a dedicated connection.
 
-libvirtd carries out five calls of one connection at a time. While it does, it reads nothing more,
-not even the answer to its keepalive, and cuts the connection after 30 s. So no call that waits
-shares one with others: neither with those like it nor with the looks at domains.
+libvirtd executes at most five calls per connection at a time. At that limit it stops reading from
+the connection, including keepalive replies, and closes it after 30 s. A call that may wait
+therefore shares its connection with no other call.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ _log = logging.getLogger(__name__)
 
 
 class Apart:
-    """Makes calls side by side, as many as it has threads; further ones wait for their turn.
+    """A thread pool that runs each call on a dedicated connection. Excess calls are queued.
 
-    :param name: of the threads.
-    :param count: how many calls may wait at once. libvirtd has 20 workers for all its clients.
-    :param timeout_seconds: after which a call counts as unanswered.
+    :param name: the name prefix of the threads.
+    :param count: the maximum concurrent calls. libvirtd has 20 workers for all of its clients.
+    :param timeout_seconds: the default timeout of a call.
     """
 
     def __init__(self, uri: str, name: str, count: int, *, timeout_seconds: float) -> None:
@@ -39,11 +39,11 @@ class Apart:
         self._threads: CallThreads | None = None
 
     def open(self) -> None:
-        """Take calls. Nothing is connected before there is one."""
+        """Start accepting calls. Connections are opened per call."""
         self._threads = CallThreads(self._name, self._count)
 
     def close(self) -> None:
-        """Take no more calls. Those under way are left to themselves. Ok when not open."""
+        """Stop accepting calls, without waiting for running calls. Idempotent."""
         threads, self._threads = self._threads, None
         if threads is not None:
             threads.stop()
@@ -55,7 +55,7 @@ class Apart:
         *,
         timeout_seconds: float | None = None,
     ) -> T:
-        """As `Connection.call`."""
+        """Run a call like `Connection.call`, but on a dedicated connection."""
         if self._threads is None:
             raise unavailable(self._uri, "is not connected")
         return await answer_of(
@@ -67,7 +67,7 @@ class Apart:
 
 
 def over_its_own(uri: str, function: Callable[[Any], T]) -> T:
-    """What `function(virConnect)` returns, with a connection that is made for it. Blocks."""
+    """Return `function(virConnect)`, using a connection opened for this call. Blocks."""
     ensure_event_loop()
     connect = libvirt.open(uri)
     try:
@@ -76,4 +76,5 @@ def over_its_own(uri: str, function: Callable[[Any], T]) -> T:
         try:
             connect.close()
         except libvirt.libvirtError as error:
-            _log.debug("while disconnecting from libvirt: %s", error)  # it was lost meanwhile
+            # The connection was already lost.
+            _log.debug("while disconnecting from libvirt: %s", error)

@@ -1,4 +1,4 @@
-"""The backend that runs guests with QEMU through libvirt."""
+"""Implements the backend that runs guests with QEMU through libvirt."""
 
 from __future__ import annotations
 
@@ -73,28 +73,31 @@ from blixard.vm.storage import prepared_storage, remove_storage
 SYSTEM_URI = "qemu:///system"
 
 GUEST_CALLS = 8
-"""How many calls may wait for a QEMU at once: one that hangs keeps its call until it is ended."""
+"""Maximum concurrent calls that may wait for QEMU. A hung QEMU holds its call until killed."""
 
 END_CALLS = 6
-"""How many guests are ended at once, however many calls wait for guests that hang. Each takes a
-second or two, nearly all of it in waiting for QEMU's end."""
+"""Maximum concurrent forced stops, in a separate pool that hung guests cannot exhaust.
+
+Each takes a second or two, nearly all of it waiting for QEMU to exit.
+"""
 
 MEMORY_CALLS = 4
-"""How many guests' memories are written or read at once, which takes minutes."""
+"""Maximum concurrent calls that save or restore guest memory, which takes minutes."""
 
 _log = logging.getLogger(__name__)
 
 
 class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, CheckpointCalls):
-    """Domains of ours on one libvirtd.
+    """Manages Blixard's domains on one libvirtd.
 
-    :param accelerator: what guests run on; see :func:`blixard.vm.libvirt.accelerator.probe`.
-    :param owner: written into each definition; only domains with the same owner are ours, so
-        that several backends can share one libvirtd. Must stay the same for the life of the
-        domains. At most 64 letters, digits, dots, underscores or hyphens.
-    :param call_timeout_seconds: after which a call to libvirtd counts as unanswered.
-    :param networks: what guests can be connected to.
-    :param clock_trusted: whether guests may get the time from this host's clock.
+    :param accelerator: the accelerator for guests; see
+        :func:`blixard.vm.libvirt.accelerator.probe`.
+    :param owner: written into each definition. The backend manages only domains with this owner, so
+        several backends can share one libvirtd. Must not change while the domains exist. At most
+        128 letters, digits, dots, underscores or hyphens.
+    :param call_timeout_seconds: the timeout for calls to libvirtd.
+    :param networks: the networks that guests can use.
+    :param clock_trusted: returns whether guest clocks may be set from this host's clock.
     """
 
     def __init__(
@@ -130,7 +133,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         self._define_anew = self._define
         self._definitions = Definitions(accelerator)
         self._events = EventQueue()
-        self._ours: set[str] = set()  # domains reported so far, to report their end as well
+        self._ours: set[str] = set()  # known managed domains, so their removal is reported
         self._serial = SerialWork()
         self.jobs = Jobs(self._connection, self._guests, self._serial, self._owner)
         self.turns = self.jobs.turns
@@ -177,10 +180,10 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
 
     async def facts(self) -> HostFacts:
         found = await self._connection.call("describe the host", observing.host)
-        look_at_cpu = partial(host_cpu.offer, accelerator=self._accelerator)
-        offer = await self._connection.call("describe the host's CPU", look_at_cpu)
-        look = partial(offered, table=self._networks, owner=self._owner)
-        subnet, mtus = await self._connection.call("describe the networks", look)
+        describe_cpu = partial(host_cpu.offer, accelerator=self._accelerator)
+        offer = await self._connection.call("describe the host's CPU", describe_cpu)
+        describe_networks = partial(offered, table=self._networks, owner=self._owner)
+        subnet, mtus = await self._connection.call("describe the networks", describe_networks)
         return HostFacts(
             cpus=found.cpus,
             memory_mib=found.memory_mib,
@@ -220,10 +223,10 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
 
     async def observe(self, uuid: str) -> Observation | None:
         check_uuid(uuid)
-        look = partial(
+        observe = partial(
             observing.observe, uuid=uuid, owner=self._owner, definitions=self._definitions
         )
-        found = await self._connection.call(f"observe domain {uuid}", look)
+        found = await self._connection.call(f"observe domain {uuid}", observe)
         if found is None:
             self._ours.discard(uuid)
             self._watch.forget(uuid)
@@ -235,7 +238,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
     async def observe_all(self) -> tuple[Observation, ...]:
         uuids = await self._connection.call("list domains", lookup.uuids)
         found = await asyncio.gather(*(self._observe_if_possible(uuid) for uuid in uuids))
-        return tuple(each for each in found if each is not None)
+        return tuple(observation for observation in found if observation is not None)
 
     async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
         check_uuid(uuid)
@@ -288,8 +291,8 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
 
     async def export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
         check_uuid(uuid)
-        whole = await self._serial.run(uuid, self._export_disk(uuid, fd, proceed))
-        return ImageFormat.QCOW2 if whole else None
+        complete = await self._serial.run(uuid, self._export_disk(uuid, fd, proceed))
+        return ImageFormat.QCOW2 if complete else None
 
     async def discard_foreign(self, name: str, left: Left) -> None:
         remove = partial(foreign.discard, name=name, owner=self._owner, left=left)
@@ -298,12 +301,12 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         await remove_storage(directory)
 
     async def foreign(self, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
-        look = partial(foreign.foreign, owner=self._owner, left=left)
-        return await self._guests.call("list foreign domains", look)
+        query = partial(foreign.foreign, owner=self._owner, left=left)
+        return await self._guests.call("list foreign domains", query)
 
     async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
-        look = partial(foreign.describe, name=name, owner=self._owner, left=left)
-        return await self._guests.call(f"look at domain {name}", look)
+        query = partial(foreign.describe, name=name, owner=self._owner, left=left)
+        return await self._guests.call(f"look at domain {name}", query)
 
     async def tpm_of(self, uuid: str) -> bytes:
         file = tpm_state.file_of(check_uuid(uuid), self.tpm_states)
@@ -318,10 +321,10 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         part = machine.disks[disk]
         path = Path(part.file)
         before = await asyncio.to_thread(path.stat)
-        whole = await flatten(path, part.size_bytes, fd, proceed=proceed, format_=part.format)
-        if whole:
+        complete = await flatten(path, part.size_bytes, fd, proceed=proceed, format_=part.format)
+        if complete:
             await asyncio.to_thread(foreign.unchanged_since, path, before)
-        return ImageFormat.QCOW2 if whole else None
+        return ImageFormat.QCOW2 if complete else None
 
     async def rename(self, uuid: str, name: str) -> None:
         act = partial(names.rename, name=check_name(name))
@@ -338,7 +341,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
                 yield event
 
     async def _observe_if_possible(self, uuid: str) -> Observation | None:
-        """One domain that cannot be looked at keeps nobody from the others."""
+        """Observe a domain, logging any error so that the other domains are still reported."""
         try:
             return await self.observe(uuid)
         except BlixardError as error:
@@ -352,7 +355,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         await self._connection.close()
 
     async def _concerns_us(self, uuid: str) -> bool:
-        """Whether the domain is ours, or was when it was last seen: whoever hears of it looks."""
+        """Return whether the domain is managed by this backend, or was when last observed."""
         if uuid in self._ours:
             return True
         try:
@@ -362,7 +365,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
-            return False  # libvirtd is away, and a resync follows when it is back
+            return False  # libvirtd is down; a resync follows the reconnection
         if found:
             self._ours.add(uuid)
         return found
@@ -383,7 +386,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         if uuid in self._ours:
             self._clocks.went_on(uuid, restored=restored)
         if (sockets := self._ways.pop(uuid, None)) is not None:
-            migration_sockets.remove(sockets)  # it has come by them; they are on a tmpfs
+            migration_sockets.remove(sockets)  # the guest has arrived; fast, as this is a tmpfs
         if (history := self._histories.pop(uuid, None)) is not None:
             history.end()
 
@@ -394,7 +397,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         )
 
     def _with_watched(self, seen: Observation) -> Observation:
-        """What is known of the guest's agent added; the guest is not waited for."""
+        """Add the cached guest agent state to an observation, without waiting for the guest."""
         self._addresses.owns(seen.uuid, seen.macs)
         if seen.state is DomainState.PAUSED:
             self._clocks.stands_still(seen.uuid)
@@ -428,7 +431,7 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
         self._follow(domain)
 
     def _follow(self, domain: Domain) -> None:
-        """Notice addresses of the domain from now on: a lease may come right after its start."""
+        """Watch the domain's addresses now, because a lease may come right after its start."""
         self._addresses.owns(domain.uuid, (nic.mac for nic in domain.nics))
         if any(nic.network == NAT_NETWORK for nic in domain.nics):
             self._addresses.follow_leases()
@@ -440,9 +443,9 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
     async def _copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=source, owner=self._owner)
         path = Path(await self._connection.call(f"look at the disk of domain {source}", find))
-        if whole := await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed):
+        if complete := await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed):
             await bitmap_files.drop(Path(domain.overlay.path), bitmap_files.ours)
-        return whole
+        return complete
 
     async def _export_disk(self, uuid: str, fd: int, proceed: Proceed) -> bool:
         find = partial(names.disk_to_copy, uuid=uuid, owner=self._owner)
@@ -474,17 +477,18 @@ class LibvirtBackend(PowerCalls, DiskCalls, SnapshotCalls, MigrationCalls, Check
 
 
 async def _cache(domain: Domain) -> Cache:
-    """QEMU opens the overlay and its base alike, so both must allow it."""
+    """Choose the cache mode. O_DIRECT requires support for the overlay, base and volumes."""
     direct = await asyncio.to_thread(_direct_io, domain)
     return Cache.NONE if direct else Cache.WRITEBACK
 
 
 def _direct_io(domain: Domain) -> bool:
     volumes = [Path(disk.path) for disk in domain.disks]
-    there = [path for path in volumes if path.exists()]  # a missing one is told of where it is used
-    return supports_direct_io(Path(domain.overlay.path), Path(domain.overlay.base_path), *there)
+    # A missing file is reported when it is used.
+    existing = [path for path in volumes if path.exists()]
+    return supports_direct_io(Path(domain.overlay.path), Path(domain.overlay.base_path), *existing)
 
 
 def _version(number: int) -> str:
-    """libvirt packs versions as 1,000,000 * major + 1,000 * minor + release."""
+    """Format a libvirt version, packed as 1,000,000 * major + 1,000 * minor + release."""
     return f"{number // 1_000_000}.{number // 1_000 % 1_000}.{number % 1_000}"

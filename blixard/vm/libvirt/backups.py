@@ -1,11 +1,11 @@
-"""The disks of a running guest at one moment: by libvirt's backup job, or for a checkpoint.
+"""Captures a running guest's disks at one point in time, for a backup job or a checkpoint.
 
-Every function blocks and may raise libvirtError; each takes a ``virConnect`` first.
+Functions that take a ``virConnect`` block and may raise libvirtError.
 
-QEMU begins the job for all disks in one transaction, and from then on copies each block before the
-guest overwrites it. The guest's file systems are frozen for that beginning alone. A note at the
-running domain, written before anything is done to it, tells whoever comes after a crash what is
-left to undo; it goes with the guest's process, as the frost and the job do.
+QEMU starts the job for all disks in one transaction, and then copies each block before the guest
+overwrites it. The guest's file systems are frozen only for that start. Before any change, a note in
+the live domain's metadata records what must be undone after a crash. The note disappears when QEMU
+exits, together with the freeze and the job.
 
 Source: https://libvirt.org/formatbackup.html
 """
@@ -41,9 +41,9 @@ from blixard.vm.original import Original
 
 NAMESPACE = "https://blixard.dev/xmlns/copy/1"
 FREEZE_SECONDS = 60
-"""A guest writes out all that it holds back before it says that it is frozen."""
+"""A guest flushes all cached writes before it confirms the freeze."""
 TIMEOUT_SECONDS = 300.0
-"""Of a call that waits for the guest's agent several times."""
+"""Timeout for a call that waits for the guest agent several times."""
 
 _ELEMENT = libvirt.VIR_DOMAIN_METADATA_ELEMENT
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
@@ -55,11 +55,11 @@ _log = logging.getLogger(__name__)
 
 
 class Source(NamedTuple):
-    """A domain whose disks are to be copied, as it was found.
+    """The observed state of a domain whose disks are to be copied.
 
-    `boot` is libvirt's number of the running guest, None where it is off. `written` are the disks
-    that this guest can write, or that are in the snapshot that was asked for: path -> name in the
-    domain. `snapshots` are the names of all that it has.
+    `boot` is the libvirt domain ID, or None if the domain is off. `written` maps the path of each
+    writable disk, in the guest or the requested snapshot, to its target name. `snapshots` has the
+    names of all of the domain's snapshots.
     """
 
     root: str
@@ -69,9 +69,9 @@ class Source(NamedTuple):
 
 
 class Began(NamedTuple):
-    """Whether the guest's file systems were frozen for the beginning, and are thawed again.
+    """Whether the guest's file systems were frozen for the job's start, and then thawed.
 
-    `problem` says that the freeze was slow, or that it or the thaw failed; else it is ''.
+    `problem` describes a slow freeze, or a failed freeze or thaw; otherwise it is ''.
     """
 
     quiesced: bool
@@ -80,7 +80,10 @@ class Began(NamedTuple):
 
 
 def look(connect: Any, /, *, original: Original, owner: str) -> Source:
-    """Raises FAILED_PRECONDITION where the domain or the snapshot is not there, or it is saved."""
+    """Inspect a clone source.
+
+    Raises FAILED_PRECONDITION if the domain or snapshot is missing, or the domain is saved.
+    """
     domain = _domain(connect, original.uuid, owner)
     if domain is None:
         raise not_to_copy(original.uuid, "is not there")
@@ -106,16 +109,16 @@ def look(connect: Any, /, *, original: Original, owner: str) -> Source:
 
 
 def is_on(connect: Any, /, *, uuid: str, owner: str) -> bool:
-    """Whether the domain exists and has a QEMU process."""
+    """Return whether the domain exists and has a QEMU process."""
     domain = _domain(connect, uuid, owner)
     return domain is not None and bool(domain.isActive())
 
 
 def begin(connect: Any, /, *, uuid: str, owner: str, boot: int, files: Mapping[str, str]) -> Began:
-    """Begin to copy disks, by their names in the domain, into new files that stand alone.
+    """Start copying disks, given by target name, into new standalone files.
 
-    The guest is thawed before this returns, if its agent answers; `settle` sees to it otherwise.
-    Raises CONFLICT where it is not the guest that was found.
+    The guest is thawed before this returns if its agent responds, and otherwise by `settle`. Raises
+    CONFLICT if the guest has stopped or restarted since it was inspected.
     """
     domain = _running(connect, uuid, owner, boot)
     return _while_frozen(domain, lambda: domain.backupBegin(backup_xml(files), None, 0))
@@ -133,7 +136,7 @@ def checkpoint(
     incremental: Collection[str],
     quiesce: bool,
 ) -> Began:
-    """Take a checkpoint and serve the disks, as `pulling` says. Otherwise as `begin`."""
+    """Take a checkpoint and export the disks with `blixard.vm.libvirt.pulling`, like `begin`."""
     domain = _running(connect, place.uuid, owner, place.boot)
     actions = pulling.actions(found, name, since, incremental)
     try:
@@ -151,14 +154,14 @@ def checkpoint(
 
 
 def _while_frozen(domain: Any, act: Callable[[], object], *, quiesce: bool = True) -> Began:
-    """Nothing but `act` lies between the frost and the thaw."""
+    """Freeze the guest's file systems, call only `act`, and thaw them."""
     frozen = bool(_noted(domain))
     freeze = quiesce and not frozen and _is_thawed(domain)
     _note(domain, frozen=frozen or freeze)
-    thawed, asked = True, time.monotonic()
+    thawed, started = True, time.monotonic()
     try:
         quiesced = freeze and _freeze(domain)
-        problem = why_slow(time.monotonic() - asked) if quiesced else ""
+        problem = why_slow(time.monotonic() - started) if quiesced else ""
         act()
     finally:
         if frozen or freeze:
@@ -171,12 +174,12 @@ def _while_frozen(domain: Any, act: Callable[[], object], *, quiesce: bool = Tru
         problem = FREEZE_FAILED
     elif not thawed:
         problem = THAW_FAILED
-    # Windows lets writes go on after 10 s, and reports that only as a failure of the thaw.
+    # Windows releases writes after 10 s, and reports that only as a failure of the thaw.
     return Began(quiesced and thawed, thawed, problem)
 
 
 def backup_xml(files: Mapping[str, str]) -> str:
-    """The job for these disks, and no others. Pure."""
+    """Return the XML of a backup job for exactly these disks. No I/O."""
     root = Element("domainbackup", mode="push")
     disks = SubElement(root, "disks")
     for name, path in files.items():
@@ -187,10 +190,10 @@ def backup_xml(files: Mapping[str, str]) -> str:
 
 
 def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int, int] | None:
-    """The bytes done and the bytes in all; None once the copies are whole.
+    """Return the job's bytes done and total bytes; None once the copies are complete.
 
-    Raises CONFLICT where the guest went off or somebody ended the job, FAILED_PRECONDITION where
-    it failed.
+    Raises CONFLICT if the guest stopped or the job was aborted, and FAILED_PRECONDITION if the job
+    failed.
     """
     domain = _running(connect, uuid, owner, boot)
     try:
@@ -199,13 +202,13 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
             return job.get("disk_processed", 0), job.get("disk_total", 0)
         job = domain.jobStats(libvirt.VIR_DOMAIN_JOB_STATS_COMPLETED)
     except libvirt.libvirtError:
-        _running(connect, uuid, owner, boot)  # that it went off says more
+        _running(connect, uuid, owner, boot)  # prefer the clearer error for a stopped guest
         raise
-    ours = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
-    if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
+    is_backup = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
+    if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
         return None
     _running(connect, uuid, owner, boot)
-    if ours and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
+    if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
         why = job.get("errmsg", "it does not say why")
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"QEMU could not copy the disks of domain {uuid}: {why}"
@@ -214,9 +217,9 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
 
 
 def unsettled(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
-    """The UUIDs of our domains that bear a note, or have a scratch file.
+    """Return the UUIDs of managed domains that have a cleanup note or a scratch file.
 
-    :param directory: where this process finds ``/var/lib/libvirt``.
+    :param directory: the path of ``/var/lib/libvirt`` in this process.
     """
     found = []
     for domain in connect.listAllDomains():
@@ -234,9 +237,9 @@ def unsettled(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
 
 
 def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path) -> bool:
-    """Thaw a guest that we froze; with `end`, also end our job. Whether it is thawed.
+    """Thaw a guest that Blixard froze, and with `end` stop the job. Return whether it is thawed.
 
-    Raises UNAVAILABLE where the job does not end.
+    Raises UNAVAILABLE if the job does not stop.
     """
     domain = _domain(connect, uuid, owner)
     if domain is None:
@@ -252,7 +255,8 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path
         if end and noted is not None:
             _end_job(domain)
             pulling.end(domain, pulling.Place(uuid, domain.ID(), domain.name(), directory))
-            # A scratch file may have had no room. If it was the guest's own disk, it halts again.
+            # A full scratch file may have paused the guest. If the guest's own disk is full
+            # instead, the guest pauses again.
             if _noted(domain, "ran") and domain.state() == _HALTED_BY_A_DISK:
                 domain.resume()
             if not frozen:
@@ -292,7 +296,7 @@ def _written(root: Element, below: str = "") -> dict[str, str]:
 
 
 def _parsed(xml: str) -> Element:
-    return fromstring(xml)  # noqa: S314 - libvirtd's own answer
+    return fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
 
 
 def _notes(domain: Any) -> dict[str, str] | None:
@@ -306,24 +310,26 @@ def _notes(domain: Any) -> dict[str, str] | None:
 
 
 def _noted(domain: Any, what: str = "frozen") -> bool | None:
-    """Whether the note says that the guest may be frozen, or that it ran; None without one."""
+    """Return a flag of the note ("frozen" or "ran"); None if there is no note."""
     notes = _notes(domain)
     return None if notes is None else notes.get(what) == "yes"
 
 
 def _note(domain: Any, **news: bool) -> None:
-    notes = (_notes(domain) or {}) | {what: "yes" if so else "no" for what, so in news.items()}
+    notes = (_notes(domain) or {}) | {
+        flag: "yes" if value else "no" for flag, value in news.items()
+    }
     text = tostring(Element("copy", notes), encoding="unicode")
     domain.setMetadata(_ELEMENT, text, "blixard-copy", NAMESPACE, _LIVE)
 
 
 def _ask(domain: Any, command: str, seconds: int) -> str:
-    said: str = libvirt_qemu.qemuAgentCommand(domain, json.dumps({"execute": command}), seconds, 0)
-    return said
+    reply: str = libvirt_qemu.qemuAgentCommand(domain, json.dumps({"execute": command}), seconds, 0)
+    return reply
 
 
 def _is_thawed(domain: Any) -> bool:
-    """Whether an agent answers, and nobody else has frozen the guest: it is theirs to thaw then."""
+    """Return whether the agent reports "thawed". Another client's freeze is left to that client."""
     if domain.state()[0] != libvirt.VIR_DOMAIN_RUNNING:
         return False
     if agent_state(domain.XMLDesc()) != "connected":  # libvirtd would log an error each time
@@ -356,12 +362,12 @@ def _has_our_job(domain: Any) -> bool:
         if error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_BACKUP:
             return False
         raise
-    files = (one.get("file", "") for one in job.iterfind("disks/disk/target"))
+    files = (element.get("file", "") for element in job.iterfind("disks/disk/target"))
     return any(file.endswith(f".qcow2{PARTIAL_SUFFIX}") for file in files)
 
 
 def _end_job(domain: Any) -> None:
-    """Returns when libvirt has let go of the files: it removes them at the very end."""
+    """Abort Blixard's job and wait until libvirt has released and removed the job's files."""
     if domain.jobInfo()[0] == libvirt.VIR_DOMAIN_JOB_NONE or not _has_our_job(domain):
         return
     try:
@@ -372,4 +378,4 @@ def _end_job(domain: Any) -> None:
     while _has_our_job(domain):
         if time.monotonic() > until:
             raise BlixardError(Code.UNAVAILABLE, f"the copy of {domain.name()} does not end")
-        time.sleep(_ASK_AGAIN_SECONDS)  # this connection is its own, and hears of no events
+        time.sleep(_ASK_AGAIN_SECONDS)  # this dedicated connection receives no events

@@ -1,4 +1,4 @@
-"""What goes along with a domain that is off: definitions, snapshots, files.
+"""Collects and restores a domain's definition, snapshots and files for offline migration.
 
 Functions that take a ``virConnect`` block and may raise libvirtError.
 """
@@ -31,12 +31,12 @@ _SECURE = libvirt.VIR_DOMAIN_XML_SECURE
 
 
 class Baggage(msgspec.Struct, frozen=True, kw_only=True):
-    """A domain without its files.
+    """The libvirt metadata of a domain, without its files.
 
-    :param definition: as it is at the source: the target writes its own, and keeps the places that
-        the devices have.
-    :param snapshots: as the target defines them, parents before their children.
-    :param current: the name of the snapshot that the domain is at; '' for none.
+    :param definition: the source's XML. The target generates its own XML and keeps only the device
+        addresses.
+    :param snapshots: the snapshot XML for the target, with parents before their children.
+    :param current: the name of the current snapshot; '' for none.
     """
 
     definition: str
@@ -47,9 +47,9 @@ class Baggage(msgspec.Struct, frozen=True, kw_only=True):
 def pack(
     connect: Any, /, *, uuid: str, owner: str, berth: Berth, saves: Path
 ) -> tuple[Baggage, dict[str, Path]]:
-    """What a domain has, and its files by the names that `place_of` knows.
+    """Return a domain's metadata, and its files under names that `place_of` accepts.
 
-    Raises FAILED_PRECONDITION for one that is on.
+    Raises FAILED_PRECONDITION if the domain is active.
     """
     domain = our_domain(connect, uuid, owner)
     if domain.isActive():
@@ -57,10 +57,10 @@ def pack(
     xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     snapshots = domain.listAllSnapshots(libvirt.VIR_DOMAIN_SNAPSHOT_LIST_TOPOLOGICAL)
     described = tuple(
-        snapshot_at_berth(one.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE), berth)
-        for one in snapshots
+        snapshot_at_berth(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE), berth)
+        for snapshot in snapshots
     )
-    current = next((one.getName() for one in snapshots if one.isCurrent()), "")
+    current = next((snapshot.getName() for snapshot in snapshots if snapshot.isCurrent()), "")
     root = parsed(xml)
     files = {f"{_OWN}{path.name}": path for path in _own_files(root)}
     files |= {VOLUME + volume_name(disk): Path(path) for path, disk in volumes(root)}
@@ -71,13 +71,13 @@ def pack(
 
 
 def tpm_files(uuid: str, states: Path) -> dict[str, Path]:
-    """The state of a domain's TPM, as the file of its own that the target takes it from."""
+    """Return the TPM state file, if any, named so that it lands in the domain's directory."""
     state = tpm_state.file_of(uuid, states)
     return {_OWN + VmFiles(Path()).tpm_state.name: state} if state.exists() else {}
 
 
 def only_read(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:
-    """The volumes that a running guest only reads: libvirt does not copy them."""
+    """Return a running guest's read-only volumes, which libvirt does not copy."""
     root = parsed(our_domain(connect, uuid, owner).XMLDesc())
     return {
         VOLUME + volume_name(disk): Path(path)
@@ -87,7 +87,7 @@ def only_read(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:
 
 
 def _own_files(root: Element) -> Iterator[Path]:
-    """Those in the domain's directory but its seed, which the target makes itself."""
+    """Yield the files in the domain's directory except the seed, which the target generates."""
     disk = root_disk_path(root)
     seeds = {source.get("file") for source in root.iterfind("devices/disk/source")} - {disk}
     for path in sorted(Path(disk).parent.iterdir()):
@@ -96,10 +96,10 @@ def _own_files(root: Element) -> Iterator[Path]:
 
 
 def place_of(name: str, domain: Domain) -> Path:
-    """Where a file goes at the target; raises INVALID_ARGUMENT for one without a place.
+    """Return a file's path on the target. Raises INVALID_ARGUMENT for an unexpected name.
 
-    A saved memory waits among the domain's own files: in libvirt's place it would be in the way of
-    any domain with that name, for as long as this one is not defined.
+    Saved memory is staged in the domain's directory. In libvirt's save directory it would affect
+    any other domain with the same name until this domain is defined.
     """
     if name == MEMORY:
         return Path(domain.directory) / MEMORY
@@ -114,7 +114,7 @@ def place_of(name: str, domain: Domain) -> Path:
 
 
 def define_snapshots(connect: Any, /, *, uuid: str, owner: str, baggage: Baggage) -> None:
-    """Have a domain know the snapshots that its disks hold."""
+    """Redefine the metadata of the snapshots that the domain's disks contain."""
     domain = our_domain(connect, uuid, owner)
     for xml in baggage.snapshots:
         flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE
@@ -124,12 +124,12 @@ def define_snapshots(connect: Any, /, *, uuid: str, owner: str, baggage: Baggage
 
 
 def settle_memory(connect: Any, /, *, name: str, berth: Berth) -> None:
-    """Have the saved memory of a domain name the places of this host."""
+    """Rewrite the XML in a domain's saved memory to use this host's paths and networks."""
     path = str(file_of(name))
     xml = connect.saveImageGetXMLDesc(path, libvirt.VIR_DOMAIN_SAVE_IMAGE_XML_SECURE)
     connect.saveImageDefineXML(path, at_berth(xml, berth))
 
 
 def let_go(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """Forget a domain that another host has now; its files stay."""
+    """Undefine a domain that has migrated to another host, keeping its files."""
     our_domain(connect, uuid, owner).undefineFlags(UNDEFINE_ALONE)

@@ -1,7 +1,8 @@
-"""A domain's disks and their bitmaps. Every function blocks and may raise libvirtError.
+"""Inspects a domain's disks and dirty bitmaps. Functions block and may raise libvirtError.
 
-The bitmaps are all there is of a checkpoint. libvirt keeps no record of it, which would stay behind
-when a guest moves and stand in the way of a new name. QEMU is asked through libvirt.
+A checkpoint consists only of bitmaps, managed with QMP commands sent through libvirt. libvirt's own
+checkpoint metadata is not used, because it would not migrate with the guest and would prevent
+renaming the domain.
 """
 
 from __future__ import annotations
@@ -26,10 +27,10 @@ from blixard.vm.libvirt.saved import is_saved
 
 
 class SeenDisk(NamedTuple):
-    """The root disk or a volume: its name in the domain, its file, and QEMU's name for it.
+    """The root disk or a volume, with its target name, file path and QEMU node name.
 
-    `size_bytes` is 0 while the domain is off. `bitmaps`: whether each has recorded every write.
-    Those of a disk that is only read are left alone: a guest that has it keeps them as they are.
+    `size_bytes` is 0 while the domain is off. `bitmaps` maps each bitmap to whether it has recorded
+    every write. Bitmaps of a read-only disk are omitted, because the guest cannot change them.
     """
 
     name: str
@@ -41,10 +42,10 @@ class SeenDisk(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """A domain as it was found, its root disk first.
+    """The observed state of a domain and its disks, root disk first.
 
-    `boot` is libvirt's number of the running guest, None where it is off. `variables` is the file
-    of its firmware's, '' for none.
+    `boot` is the libvirt domain ID, or None if the domain is off. `variables` is the path of the
+    firmware variables, or ''.
     """
 
     name: str
@@ -55,17 +56,20 @@ class Survey(NamedTuple):
 
     @property
     def directory(self) -> Path:
-        """Where its own files are."""
+        """The domain's directory."""
         return Path(self.disks[0].path).parent
 
     @property
     def written(self) -> list[SeenDisk]:
-        """The disks that its guest can write."""
+        """The disks that the guest can write."""
         return [disk for disk in self.disks if not disk.read_only]
 
 
 def survey(connect: Any, /, *, uuid: str, owner: str) -> Survey:
-    """Raises NOT_FOUND; UNAVAILABLE where its QEMU hangs, CONFLICT where it goes on or off."""
+    """Inspect a domain's disks.
+
+    Raises NOT_FOUND, UNAVAILABLE if QEMU hangs, and CONFLICT if the domain starts or stops.
+    """
     domain = our_domain(connect, uuid, owner)
     boot = domain.ID() if domain.isActive() else None
     root = parsed(definition_xml(domain, live=True))
@@ -86,8 +90,8 @@ def survey(connect: Any, /, *, uuid: str, owner: str) -> Survey:
             size, bitmaps = 0, {} if read_only else bitmaps_in(Path(path))
         else:
             size = nodes[node]["image"]["virtual-size"]
-            there = () if read_only else nodes[node].get("dirty-bitmaps", ())
-            bitmaps = {one["name"]: _is_whole(one) for one in there if "name" in one}
+            reported = () if read_only else nodes[node].get("dirty-bitmaps", ())
+            bitmaps = {bitmap["name"]: _is_whole(bitmap) for bitmap in reported if "name" in bitmap}
         disks.append(SeenDisk(name, path, node, read_only, size, bitmaps))
     return Survey(
         name=domain.name(),
@@ -99,19 +103,19 @@ def survey(connect: Any, /, *, uuid: str, owner: str) -> Survey:
 
 
 def drop_live(connect: Any, /, *, uuid: str, owner: str, which: Which) -> Survey:
-    """Remove bitmaps of a running guest. Returns the domain as it was before."""
+    """Remove the selected bitmaps of a running guest. Return the survey from before."""
     found = survey(connect, uuid=uuid, owner=owner)
     if found.boot is not None:
         domain = our_domain(connect, uuid, owner)
         for disk in found.disks:
-            for name, whole in disk.bitmaps.items():
-                if which(name, whole):
+            for name, consistent in disk.bitmaps.items():
+                if which(name, consistent):
                     ask_qemu(domain, "block-dirty-bitmap-remove", node=disk.node, name=name)
     return found
 
 
 def written_in(connect: Any, /, *, uuid: str, owner: str, snapshot: str) -> list[str] | None:
-    """The files that a revert to this snapshot changes; None where there is no such snapshot."""
+    """Return the files that a revert to the snapshot changes; None if it does not exist."""
     try:
         xml = our_domain(connect, uuid, owner).snapshotLookupByName(snapshot).getXMLDesc()
     except libvirt.libvirtError as error:
@@ -123,24 +127,24 @@ def written_in(connect: Any, /, *, uuid: str, owner: str, snapshot: str) -> list
 
 
 def ask_qemu(domain: Any, command: str, **arguments: object) -> Any:
-    """QEMU's answer; raises FAILED_PRECONDITION with its words where it refuses."""
+    """Run a QMP command and return its result. Raises FAILED_PRECONDITION if QEMU rejects it."""
     named = {name.replace("_", "-"): value for name, value in arguments.items()}
-    asked = json.dumps({"execute": command, "arguments": named})
-    answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, asked, 0))
+    request = json.dumps({"execute": command, "arguments": named})
+    answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, request, 0))
     if "error" in answer:
-        said = answer["error"].get("desc", "it does not say why")
-        message = f"the QEMU of {domain.name()} refuses {command}: {said}"
+        reason = answer["error"].get("desc", "it does not say why")
+        message = f"the QEMU of {domain.name()} refuses {command}: {reason}"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     return answer["return"]
 
 
 def node_of(source: Element) -> str:
-    """What libvirt calls the qcow2 file of a running guest's ``<source>`` in QEMU."""
+    """Return libvirt's QEMU node name for the qcow2 layer of a running guest's ``<source>``."""
     return f"libvirt-{source.get('index')}-format"
 
 
 def went_off(uuid: str) -> BlixardError:
-    """The error for a guest that is not the one that was found."""
+    """Return the error for a domain that started or stopped after it was inspected."""
     return BlixardError(Code.CONFLICT, f"domain {uuid} went on or off while its disks were read")
 
 

@@ -1,4 +1,4 @@
-"""Files of domains that are off, sent and taken in by threads that end with whoever waits."""
+"""Sends and receives a domain's files in threads that stop when their caller is cancelled."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 
 
 class Parting:
-    """Files on their way to the target. `run` it once; `stop` ends it from beside."""
+    """Sends files to the target. Call `run` once; `stop` aborts it from another task."""
 
     def __init__(self, pace: Pace, told: Callable[[Sent], None]) -> None:
         self._pace = pace
@@ -37,10 +37,11 @@ class Parting:
     async def run(
         self, path: str, files: dict[str, Path], notes: bytes, gone: Callable[[], Awaitable[None]]
     ) -> bool:
-        """Send them; False where it was stopped.
+        """Send the files. Return False if the transfer was stopped.
 
-        :param path: the socket that leads to the target.
-        :param gone: makes the target's copy the only one. It is too late to stop then.
+        :param path: the socket that is tunnelled to the target.
+        :param gone: commits the migration, so that only the target has the domain. The transfer
+            cannot be stopped after that.
         """
         loop = asyncio.get_running_loop()
         begun = loop.time()
@@ -57,9 +58,11 @@ class Parting:
 
         speed = self._pace.mib_per_second << 20
         try:
-            with await connected(path) as way:
-                send = partial(parcel.send, way, files, notes, going=going, bytes_per_second=speed)
-                if not await in_own_thread(send, way) or self._stopped:
+            with await connected(path) as connection:
+                send = partial(
+                    parcel.send, connection, files, notes, going=going, bytes_per_second=speed
+                )
+                if not await in_own_thread(send, connection) or self._stopped:
                     return False
                 await gone()
                 self._stopped = False
@@ -68,25 +71,25 @@ class Parting:
             self._over.set()
 
     async def stop(self) -> bool:
-        """Have the domain stay; False where it was too late."""
+        """Abort the transfer. Return False if it was too late."""
         self._stopped = True
         await self._over.wait()
         return self._stopped
 
     async def set_pace(self, pace: Pace) -> None:
-        """Nothing stands still: what was said at the beginning holds."""
+        """Do nothing: a file transfer has no downtime and keeps its initial bandwidth limit."""
 
 
 class Reception:
-    """Waits for the files of one domain, until all have come or it is closed.
+    """Receives the files of one domain until all have arrived or the receiver is closed.
 
-    `whole`: the last ones are here.
+    `whole` is True once the latest transfer has succeeded.
 
-    :param path: the socket, in a directory that is there.
-    :param take_in: makes something of what has come.
-    :param met: called when nobody else is to come any more.
-    :param more: whether something comes after a letter that was taken in. Without it all comes at
-        once.
+    :param path: the socket to listen on, in an existing directory.
+    :param take_in: processes the received files.
+    :param met: called when no further connection is expected.
+    :param more: returns whether another transfer follows the given manifest. If omitted, there is
+        only one transfer.
     """
 
     def __init__(
@@ -114,29 +117,29 @@ class Reception:
         self._task = spawn(self._run(), name=f"files at {path}", on_failure=_defect)
 
     def end(self) -> None:
-        """Take nothing more. Ok when it is over."""
+        """Stop receiving. Idempotent."""
         self._task.cancel()
 
     async def close(self) -> None:
-        """As `end`, and wait for it."""
+        """Stop receiving and wait for the task to end."""
         self.end()
         await asyncio.wait({self._task})
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         with self._door:
-            way, _ = await loop.sock_accept(self._door)
+            connection, _ = await loop.sock_accept(self._door)
             while self._more is not None:
-                letter = await self._serve(way)
+                letter = await self._serve(connection)
                 if letter is not None and not self._more(letter):
                     self._met()
                     return
-                way, _ = await loop.sock_accept(self._door)
+                connection, _ = await loop.sock_accept(self._door)
         self._met()
-        await self._serve(way)
+        await self._serve(connection)
 
     async def _serve(self, way: socket.socket) -> parcel.Letter | None:
-        """What was taken in; None where that failed."""
+        """Receive one transfer and return its manifest; None if the transfer failed."""
         with way:
             way.setblocking(True)
             letter, problem = None, None
@@ -156,7 +159,7 @@ class Reception:
 
 
 async def in_own_thread(work: Callable[[], T], way: socket.socket) -> T:
-    """The result of blocking work on a socket, which a cancelled caller shuts down."""
+    """Run blocking socket work in a thread. Cancellation shuts the socket down."""
     threads = CallThreads("vm-files", 1)
     future = asyncio.wrap_future(threads.submit(work))
     threads.stop()
@@ -174,17 +177,17 @@ async def _end_of(future: asyncio.Future[T]) -> None:
 
 
 async def connected(path: str) -> socket.socket:
-    """A blocking socket that leads to the target. Raises UNAVAILABLE."""
-    way = socket.socket(socket.AF_UNIX)
-    way.setblocking(False)
+    """Return a blocking socket connected to the target. Raises UNAVAILABLE."""
+    connection = socket.socket(socket.AF_UNIX)
+    connection.setblocking(False)
     try:
-        await asyncio.get_running_loop().sock_connect(way, path)
+        await asyncio.get_running_loop().sock_connect(connection, path)
     except OSError as error:
-        way.close()
+        connection.close()
         message = f"cannot reach the target at {path}: {os.strerror(error.errno or 0)}"
         raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0) from error
-    way.setblocking(True)
-    return way
+    connection.setblocking(True)
+    return connection
 
 
 def _defect(error: BaseException) -> None:

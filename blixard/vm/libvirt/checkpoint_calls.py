@@ -1,4 +1,4 @@
-"""The libvirt backend's part that reads and writes disks. See blixard.vm.checkpoints."""
+"""Implements blixard.vm.checkpoints for the libvirt backend."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.vm.readings import check_chain
 
 
 class CheckpointCalls:
-    """A base of LibvirtBackend, which sets the attributes."""
+    """A mixin of LibvirtBackend, which sets the attributes."""
 
     _readings: Readings
 

@@ -1,7 +1,7 @@
-"""Guests that go on after they stood still get the time, beside everything else.
+"""Corrects the clocks of resumed guests in background tasks.
 
-Whoever let them go on, and however: libvirt tells of it. Nobody waits for it, and that it fails
-harms nobody.
+libvirt's events trigger the correction, regardless of which client resumed the guest. No caller
+waits for the result, and failures are only logged.
 """
 
 from __future__ import annotations
@@ -15,18 +15,17 @@ from blixard.model.errors import BlixardError, Code
 from blixard.vm.qga.link import Refused
 
 PATIENCE_SECONDS = 120.0
-"""How long an agent may take to come back with its guest."""
+"""How long to wait for the agent of a resumed guest to respond."""
 
 _log = logging.getLogger(__name__)
 
 
 class Clocks:
-    """Sets the clocks of guests, one attempt after the other for each.
+    """Sets guest clocks, with one attempt at a time per guest.
 
-    :param catch_up: sets a guest's clock; returns by how many seconds it was behind. Raises
-        BlixardError.
-    :param trusted: whether the host's clock is right. A guest's clock is never set back, so a
-        wrong time would stay in the guest.
+    :param catch_up: sets a guest's clock and returns the lag in seconds. Raises BlixardError.
+    :param trusted: returns whether the host's clock is correct. A guest's clock is never set back,
+        so a wrong time would persist in the guest.
     """
 
     def __init__(
@@ -39,14 +38,14 @@ class Clocks:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def stands_still(self, uuid: str) -> None:
-        """The guest was seen halted."""
+        """Record that the guest was seen paused."""
         self._still.add(uuid)
 
     def went_on(self, uuid: str, *, restored: bool) -> None:
-        """The guest runs from now on.
+        """Start a correction if the guest now runs after a pause or a restore.
 
-        :param restored: with a memory from before. libvirt says of a guest that boots that it goes
-            on as well: that has the time from its machine.
+        :param restored: the guest was restored from saved memory. libvirt also reports a boot as a
+            resume, but a booting guest reads the time from its hardware clock.
         """
         if not (restored or uuid in self._still):
             return
@@ -58,12 +57,12 @@ class Clocks:
         self._tasks[uuid] = spawn(self._work(uuid), name=f"clock {uuid}", on_failure=_defect)
 
     def ring(self, uuid: str) -> None:
-        """Its agent came or went."""
+        """Wake a pending correction because the agent connected or disconnected."""
         if (bell := self._bells.get(uuid)) is not None:
             bell.set()
 
     async def close(self) -> None:
-        """Leave them as they are."""
+        """Cancel all pending corrections."""
         tasks = list(self._tasks.values())
         for task in tasks:
             task.cancel()
@@ -80,7 +79,7 @@ class Clocks:
             del self._tasks[uuid], self._bells[uuid]
 
     async def _done(self, uuid: str) -> bool:
-        """Whether there is nothing more to try until the guest goes on again."""
+        """Try once, and return whether no retry is needed until the guest next resumes."""
         self._bells[uuid].clear()
         if not self._trusted():
             _log.warning(
@@ -92,7 +91,7 @@ class Clocks:
             behind = await self._catch_up(uuid)
         except BlixardError as error:
             _log.info("the clock of domain %s was not set: %s", uuid, error)
-            # An agent that is not connected yet, or hangs, may still come.
+            # Retry for an agent that is not yet connected or is unresponsive.
             return isinstance(error, Refused) or error.code is Code.NOT_FOUND
         if behind:
             _log.info("the clock of domain %s was %.0f s behind and is set", uuid, behind)

@@ -1,4 +1,4 @@
-"""Backend.clone_disks of the libvirt backend: of a guest that runs, is off, or of a snapshot."""
+"""Implements Backend.clone_disks for a running guest, a stopped guest or a snapshot."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ from blixard.vm.turns import Turn
 
 POLL_SECONDS = 0.25
 LAST_BYTES = 256 << 20
-"""With less room than this a job is ended: a guest's write waits for the copy of the old block."""
+"""Abort a job below this much free space: guest writes wait until the old block is copied."""
 
 _SCRATCH = "copy.qcow2"
 
 
 class Clones:
-    """Copies disks, one clone of a domain after the other, and in turn with checkpoints.
+    """Copies disks for clones, serialized per source domain and with checkpoint readers.
 
-    :param serial: the domains' turns. One that is off keeps its turn while it is copied, so that a
-        start waits; a running one has it only while it is frozen, and can be stopped meanwhile.
+    :param serial: the per-domain locks. A stopped source stays locked during the copy, so a start
+        waits. A running source is locked only while it is frozen, and can be stopped afterwards.
     """
 
     def __init__(self, jobs: Jobs, guests: Apart, serial: SerialWork, owner: str) -> None:
@@ -44,33 +44,35 @@ class Clones:
         self._copies = SerialWork()
 
     async def clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
-        """As Backend.clone_disks."""
+        """Implement Backend.clone_disks."""
         return await self._copies.run(original.uuid, self._clone(domain, original, proceed))
 
     async def _clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
         if await cloning.is_made(domain, inspect_overlay):
             return True
-        # An earlier job would go on to write these files.
+        # End any earlier job, which would keep writing to these files.
         await self._serial.run(original.uuid, self._jobs.settle(original.uuid), cut=True)
         found = await self._look(original)
         root = Path(found.root)
         await asyncio.to_thread(cloning.check_files, root, domain, original, inspect_overlay)
         at_rest = original.snapshot or found.boot is None
-        way = partial(self._at_rest if at_rest else self._running, domain, original, found, proceed)
+        copy_disks = partial(
+            self._at_rest if at_rest else self._running, domain, original, found, proceed
+        )
         if not at_rest:
-            return await cloning.all_or_none(domain, original, way)
+            return await cloning.all_or_none(domain, original, copy_disks)
         async with self._jobs.turns.take(original.uuid):  # a checkpoint writes to the files
-            work = cloning.all_or_none(domain, original, way)
+            work = cloning.all_or_none(domain, original, copy_disks)
             return await (work if original.snapshot else self._serial.run(original.uuid, work))
 
     async def _look(self, original: Original) -> Source:
-        look = partial(backups.look, original=original, owner=self._owner)
-        return await self._guests.call(f"look at the disks of domain {original.uuid}", look)
+        inspect = partial(backups.look, original=original, owner=self._owner)
+        return await self._guests.call(f"look at the disks of domain {original.uuid}", inspect)
 
     async def _at_rest(
         self, domain: Domain, original: Original, found: Source, proceed: Proceed
     ) -> bool:
-        """Disks that nobody writes, or a snapshot, which stays as it is in a file that changes."""
+        """Copy the disks of a stopped domain, or an immutable snapshot from files still in use."""
         scratch = Path(domain.directory, _SCRATCH)
 
         async def unchanged() -> None:
@@ -105,7 +107,7 @@ class Clones:
     async def _running(
         self, domain: Domain, original: Original, found: Source, proceed: Proceed
     ) -> bool:
-        """The job writes the root disk with its base, which is then taken out again."""
+        """Copy with a backup job. The job flattens the root disk, so it is rebased afterwards."""
         scratch = Path(domain.directory, _SCRATCH)
         paths = (found.root, domain.overlay.base_path, *original.volumes)
         sizes = await asyncio.to_thread(lambda: {path: taken_bytes(Path(path)) for path in paths})
@@ -149,24 +151,24 @@ class Clones:
 
         async with self._jobs.turns.take(uuid) as turn:
             await self._serial.run(uuid, in_its_turn(turn))
-            while far := await self._guests.call(operation, progress):
+            while job_progress := await self._guests.call(operation, progress):
                 turn.check()
-                if not await proceed(*far):
+                if not await proceed(*job_progress):
                     return False
                 for directory in {path.parent for path in files.values()}:
                     await asyncio.to_thread(check_room, directory, 0, LAST_BYTES)
-                await asyncio.sleep(POLL_SECONDS)  # libvirt tells of the end, and of no progress
-            turn.check()  # or the job that has ended may be another's
+                await asyncio.sleep(POLL_SECONDS)  # libvirt has no progress events
+            turn.check()  # otherwise the finished job could be another reader's
         for path in files.values():
             await in_thread(partial(_take, path))
         return True
 
 
 async def _copy_anew(source: Path, copy: Path, proceed: Proceed) -> bool:
-    """The bitmaps in a file are of the original's checkpoints."""
-    if whole := await copy_file(source, copy, proceed):
+    """Copy a disk file and drop the bitmaps of the source's checkpoints from the copy."""
+    if complete := await copy_file(source, copy, proceed):
         await bitmap_files.drop(copy, bitmap_files.ours)
-    return whole
+    return complete
 
 
 def _take(path: Path) -> None:

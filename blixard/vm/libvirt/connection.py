@@ -1,4 +1,4 @@
-"""The connection to libvirtd: opened, watched, reopened, and never waited for without limit."""
+"""Maintains the main connection to libvirtd, with reconnection, events and call timeouts."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ T = TypeVar("T")
 OnRun = Callable[[str, bool], None]
 
 CALL_THREADS = 4
-"""libvirtd carries out five calls of one connection at a time, and stops reading with the fifth."""
+"""libvirtd runs five calls per connection at a time, and stops reading at that limit."""
 
 CALL_TIMEOUT_SECONDS = 30.0
-# Off. A local libvirtd that hangs is known by calls that are not answered in time, and goes on with
-# them when it goes on; one that ends closes its socket. libvirt 9.0 can crash its client where
-# keepalive gives a connection up that several threads wait on.
+# Keepalive is disabled. A hung local libvirtd is detected by call timeouts and continues those
+# calls when it recovers, and a libvirtd that exits closes its socket. Also, libvirt 9.0 can crash
+# its client when keepalive closes a connection that several threads are waiting on.
 KEEPALIVE_SECONDS = 0
 KEEPALIVE_COUNT = 3
-# A guest that begins with a memory from before.
+# Start events of a guest that resumes from saved memory.
 _OLD_MEMORIES = {
     libvirt.VIR_DOMAIN_EVENT_STARTED_RESTORED,
     libvirt.VIR_DOMAIN_EVENT_STARTED_FROM_SNAPSHOT,
@@ -42,14 +42,14 @@ _log = logging.getLogger(__name__)
 
 
 class Connection:
-    """One connection at a time to one libvirtd, kept up while open.
+    """A connection to one libvirtd that reconnects automatically until closed.
 
     :param on_change: called on the event loop with the uuid of a domain that changed.
-    :param on_connect: called on the event loop after each reconnection, when changes may have
-        been missed.
-    :param on_agent: as `on_change`, for a domain whose guest agent came or went.
-    :param on_run: called with the uuid of a domain whose guest runs from now on, and whether with
-        a memory from before.
+    :param on_connect: called on the event loop after each reconnection, when changes may have been
+        missed.
+    :param on_agent: like `on_change`, for a domain whose guest agent connected or disconnected.
+    :param on_run: called with the uuid of a domain whose guest has resumed, and whether it was
+        restored from saved memory.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class Connection:
         Raises UNAVAILABLE if libvirtd cannot be reached now; nothing is left running then.
         """
         self._loop = asyncio.get_running_loop()
-        # Dialling has a thread of its own: an attempt that hangs must not use up the others.
+        # Connect in a separate thread, so that a hung attempt cannot use up the call threads.
         self._dialler = CallThreads("libvirt-dial", 1)
         try:
             async with asyncio.timeout(self._timeout_seconds):
@@ -98,11 +98,11 @@ class Connection:
             raise
         self._replace_threads()
         self._line = line
-        # Ours to keep: close() awaits it, and call() raises what ended it early.
+        # No failure is lost: close() awaits the task, and call() raises its exception.
         self._keeper = self._loop.create_task(self._keep_connected())
 
     async def close(self) -> None:
-        """Disconnect. Ok when not open."""
+        """Disconnect. Idempotent."""
         keeper, self._keeper = self._keeper, None
         threads = (self._threads, self._dialler)
         if keeper is None or self._threads is None:
@@ -124,14 +124,15 @@ class Connection:
             raise ended
 
     async def call(self, operation: str, function: Callable[[Any], T]) -> T:
-        """The result of ``function(virConnect)``, run in a thread.
+        """Run ``function(virConnect)`` in a thread and return its result.
 
-        For calls that libvirtd answers by itself. One that may wait for a guest is made apart.
+        Use this only for calls that libvirtd answers without waiting for a guest. Other calls
+        belong in `blixard.vm.libvirt.apart`.
 
         :param operation: completes the sentence "libvirt could not ...".
 
-        Raises the translation of a libvirtError, and UNAVAILABLE when not connected or when no
-        answer came in time; the call may then still take effect later.
+        Raises a translated libvirtError, or UNAVAILABLE when disconnected or on a timeout. A call
+        that timed out may still take effect later.
         """
         if self._keeper is not None and self._keeper.done():
             self._keeper.result()
@@ -158,7 +159,7 @@ class Connection:
             self._on_connect()
 
     def _replace_threads(self) -> None:
-        """A call on a connection that died may never return: it keeps its thread to itself."""
+        """Start a new thread pool, because a call on a dead connection may never return."""
         if self._threads is not None:
             self._threads.stop()
         self._threads = CallThreads("libvirt-call", CALL_THREADS)
@@ -174,10 +175,10 @@ class Connection:
             delay = min(2 * delay, RECONNECT_SECONDS_MAX)
 
     async def _dial(self) -> Line:
-        """A connection whose events reach this object; raises libvirtError.
+        """Open a connection and subscribe to its events. Raises libvirtError.
 
-        Has no time limit of its own: libvirtd may accept and then not answer, and the attempt
-        ends by itself when it goes on or dies. Cancelled, it hangs up on what it may still get.
+        There is no timeout: libvirtd may accept and then hang, and the attempt ends when libvirtd
+        recovers or exits. If the caller is cancelled, a connection that opens later is closed.
         """
         if self._loop is None or self._dialler is None:
             raise self._unavailable("is not open")
@@ -222,13 +223,13 @@ def _dial(
             connect.setKeepAlive(keepalive_seconds, KEEPALIVE_COUNT)
         connect.registerCloseCallback(_closed, (loop, lost))
         callback_ids = tuple(
-            connect.domainEventRegisterAny(None, event, callback, (loop, told))
-            for event, callback, told in (
-                # A domain's life, and its mark. The kinds of event about devices and memory say
-                # nothing of changes of the definition alone.
+            connect.domainEventRegisterAny(None, event, callback, (loop, handler))
+            for event, callback, handler in (
+                # Lifecycle and metadata events. Device and memory events are not used, because they
+                # do not report changes to only the persistent definition.
                 (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, _lived, (on_change, on_run)),
                 (libvirt.VIR_DOMAIN_EVENT_ID_METADATA_CHANGE, _changed, on_change),
-                # Its state and reason arrive as a life cycle's event and detail do.
+                # Agent events pass a state and a reason, like a lifecycle event and detail.
                 (libvirt.VIR_DOMAIN_EVENT_ID_AGENT_LIFECYCLE, _changed, on_agent),
                 (libvirt.VIR_DOMAIN_EVENT_ID_BALLOON_CHANGE, _breathed, on_change),
             )
@@ -240,7 +241,7 @@ def _dial(
 
 
 def _abandon(dialled: Future[Line]) -> None:
-    """Nobody waits for this attempt any more."""
+    """Close the connection of an attempt whose caller was cancelled."""
     if not dialled.cancelled() and dialled.exception() is None:
         dialled.result().hang_up()
 
@@ -253,7 +254,7 @@ def _closed(
 
 
 def _changed(connect: object, domain: Any, *event: Any) -> None:
-    """What happened depends on the kind of event; the last value is what was registered."""
+    """Forward an event of any kind. The last argument is the registered opaque value."""
     loop, on_change = event[-1]
     _tell(loop, on_change, domain.UUIDString())
 
@@ -265,7 +266,7 @@ def _lived(
     detail: int,
     told: tuple[asyncio.AbstractEventLoop, tuple[Callable[[str], None], OnRun]],
 ) -> None:
-    """It was started, ended, halted ..."""
+    """Forward a lifecycle event, and report a guest that was resumed or restored."""
     loop, (on_change, on_run) = told
     _tell(loop, on_change, domain.UUIDString())
     restored = event == libvirt.VIR_DOMAIN_EVENT_STARTED and detail in _OLD_MEMORIES
@@ -279,7 +280,7 @@ def _breathed(
     actual_kib: int,
     told: tuple[asyncio.AbstractEventLoop, Callable[[str], None]],
 ) -> None:
-    """The guest's balloon has another size: QEMU says so once a second at most."""
+    """Forward a balloon size change, which QEMU reports at most once a second."""
     loop, on_change = told
     _tell(loop, on_change, domain.UUIDString())
 

@@ -1,7 +1,8 @@
-"""A guest's serial console: a libvirt stream, read on libvirt's thread, written from one of ours.
+"""Connects to a guest's serial console through a libvirt stream.
 
-Each console has a connection of its own. A guest that reads nothing, or prints without end, can
-then fill that connection's queues and no other's.
+libvirt's event thread reads the stream, and a dedicated thread writes to it. Each console has its
+own connection, so a guest that never reads or prints endlessly can fill only that connection's
+queues.
 """
 
 from __future__ import annotations
@@ -36,9 +37,9 @@ _log = logging.getLogger(__name__)
 
 
 class LibvirtConsole:
-    """A ConsoleStream. `open` it once; `close` it also where that failed.
+    """A ConsoleStream. Call `open` once, and call `close` even if `open` failed.
 
-    :param timeout_seconds: after which a call to libvirtd counts as unanswered.
+    :param timeout_seconds: the timeout for calls to libvirtd.
     """
 
     def __init__(self, uri: str, uuid: str, *, timeout_seconds: float) -> None:
@@ -51,7 +52,7 @@ class LibvirtConsole:
         self._writable = asyncio.Event()
         self._writing = asyncio.Lock()
         self._hung_up: Future[None] = Future()
-        # Touched by the console's own thread alone.
+        # Accessed only from the console's thread.
         self._connect: Any = None
         self._stream: Any = None
         self._closed = False
@@ -59,8 +60,8 @@ class LibvirtConsole:
     async def open(self, owner: str, *, force: bool) -> None:
         """Connect the stream.
 
-        Raises NOT_FOUND, FAILED_PRECONDITION where the domain is off or its console in use, and
-        UNAVAILABLE.
+        Raises NOT_FOUND or UNAVAILABLE, and FAILED_PRECONDITION if the domain is off or its console
+        is in use.
         """
         await self._call("open the console", partial(self._open, owner, force))
 
@@ -68,7 +69,7 @@ class LibvirtConsole:
         return await self._output.read()
 
     async def write(self, data: bytes) -> None:
-        async with self._writing:  # what two callers write must not be mixed
+        async with self._writing:  # keep concurrent writes from interleaving
             rest = memoryview(data)
             while rest:
                 if self._closed:
@@ -86,7 +87,7 @@ class LibvirtConsole:
             self._closed = True
             self._output.end()
             self._writable.set()
-            # Whoever stops waiting must not cancel this: libvirt would keep the console for us.
+            # A cancelled caller must not cancel the disconnect, or the console would stay in use.
             self._hung_up.set_running_or_notify_cancel()
             hanging_up = self._thread.submit(self._hang_up)
             hanging_up.add_done_callback(lambda _: self._hung_up.set_result(None))
@@ -130,7 +131,7 @@ class LibvirtConsole:
         )
 
     def _happened(self, stream: Any, events: int, _: None) -> None:
-        """On libvirt's thread: take what there is, or see the end."""
+        """Read available output and detect the stream's end. Runs on libvirt's event thread."""
         if events & libvirt.VIR_STREAM_EVENT_WRITABLE:
             stream.eventUpdateCallback(_READABLE)
             self._tell(self._writable.set)
@@ -143,9 +144,9 @@ class LibvirtConsole:
                 if not events & (libvirt.VIR_STREAM_EVENT_ERROR | libvirt.VIR_STREAM_EVENT_HANGUP):
                     return
         except libvirt.libvirtError as error:
-            # The guest was switched off, or somebody else took the console by force.
+            # The guest was powered off, or another client took the console by force.
             _log.debug("the console of %s ended: %s", self._uuid, error)
-        # An end is reported again and again until nobody asks.
+        # libvirt repeats the end-of-stream event until the event mask is cleared.
         stream.eventUpdateCallback(0)
         self._tell(self._output.end)
         self._tell(self._writable.set)
@@ -159,13 +160,13 @@ class LibvirtConsole:
     def _hang_up(self) -> None:
         stream, self._stream = self._stream, None
         connect, self._connect = self._connect, None
-        farewells: list[Callable[[], object]] = []
+        cleanups: list[Callable[[], object]] = []
         if stream is not None:
-            farewells += [stream.eventRemoveCallback, stream.abort]
+            cleanups += [stream.eventRemoveCallback, stream.abort]
         if connect is not None:
-            farewells.append(connect.close)
-        for farewell in farewells:
+            cleanups.append(connect.close)
+        for cleanup in cleanups:
             try:
-                farewell()
+                cleanup()
             except libvirt.libvirtError as error:
                 _log.debug("while closing the console of %s: %s", self._uuid, error)

@@ -1,6 +1,6 @@
-"""What a guest has printed, on its way to the host that the guest moves to.
+"""Transfers a guest's console log to the target of a live migration.
 
-There it is the older part of the log, as if it had been rotated: the guest goes on with a new file.
+The target stores the files as rotated logs, and the guest continues with a new file.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ _NAME = re.compile(rf"log(?:/([0-9]{{1,4}})|({_MARK}[0-9]{{1,20}}))")
 
 FILES_MAX = 3
 FILE_BYTES_MAX = 2 << 20
-"""What virtlogd keeps beside the newest file, unless it is told otherwise."""
+"""virtlogd's default limits for rotated files."""
 
 _log = logging.getLogger(__name__)
 
 
 def packed(log: Path) -> dict[str, Path]:
-    """The files of a log, the newest first, by names that `place_of` knows. Blocks."""
+    """Return a log's files, newest first, under names that `place_of` accepts. Blocks."""
     newest = [log] if log.is_file() else []
     files = {f"log/{number}": path for number, path in enumerate([*newest, *_older(log)])}
     known = {path.stat().st_ino for path in files.values()}
-    marks = log.parent.glob(f"{log.name}{_MARK}*")  # see vm.console_boot
+    marks = log.parent.glob(f"{log.name}{_MARK}*")  # see blixard.vm.console_boot
     files |= {
         f"log{path.name.removeprefix(log.name)}": path
         for path in marks
@@ -41,7 +41,7 @@ def packed(log: Path) -> dict[str, Path]:
 
 
 def place_of(name: str, log: Path) -> Path:
-    """Where one of them goes. Raises INVALID_ARGUMENT for any other name."""
+    """Return the path for a received log file. Raises INVALID_ARGUMENT for any other name."""
     found = _NAME.fullmatch(name)
     if found is None:
         raise BlixardError(Code.INVALID_ARGUMENT, f"there is no place for the file {name!r}")
@@ -50,10 +50,10 @@ def place_of(name: str, log: Path) -> Path:
 
 
 def join(log: Path) -> None:
-    """Have a guest that moves often keep no more files than one that stays: small ones are put
-    together, and the oldest go. Blocks.
+    """Merge small rotated logs and delete the oldest, so migrations do not add files. Blocks.
 
-    One in which a boot began is not added to another: its mark says where in that file it began.
+    A file in which a boot began is never appended to another file, because its boot marker holds an
+    offset into that file.
     """
     marked = {path.stat().st_ino for path in log.parent.glob(f"{log.name}{_MARK}*")}
     kept = list[Path]()
@@ -78,17 +78,17 @@ def join(log: Path) -> None:
 
 
 def _older(log: Path) -> list[Path]:
-    """The files before the newest one, the newest of them first."""
+    """Return the rotated log files, newest first."""
     files = (log.with_name(f"{log.name}.{number}") for number in range(9999))
     return list(takewhile(Path.is_file, files))
 
 
 async def send(log: Path, sockets: Sockets) -> None:
-    """Send the log of a guest that stands still. That it fails harms nobody."""
+    """Send the log of a guest that is paused for the switchover. Failures are only logged."""
     try:
-        with await connected(sockets.files) as way:
+        with await connected(sockets.files) as connection:
             files = packed(log)
-            work = partial(parcel.send, way, files, b"", going=lambda done, total: True)
-            await in_own_thread(work, way)
+            work = partial(parcel.send, connection, files, b"", going=lambda done, total: True)
+            await in_own_thread(work, connection)
     except BlixardError as error:
         _log.warning("the console's log %s stays behind: %s", log, error)

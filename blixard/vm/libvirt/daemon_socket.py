@@ -1,4 +1,4 @@
-"""Where the libvirtd listens that a URI means, as libvirt's own client finds it."""
+"""Finds the libvirtd socket for a URI in the same way as libvirt's client."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from urllib.parse import parse_qs, urlsplit
 
 _DIRECTORY = "/run/libvirt"
 _NAMES = ("virtqemud-sock", "libvirt-sock")
-"""A daemon for QEMU alone goes before the one for everything."""
+"""The modular QEMU daemon takes precedence over the monolithic daemon."""
 
 
 def socket_of(uri: str, exists: Callable[[str], bool] = lambda path: Path(path).exists()) -> str:
-    """The path of its Unix socket."""
+    """Return the path of the Unix socket for `uri`."""
     if named := parse_qs(urlsplit(uri).query).get("socket"):
         return named[0]
     paths = [f"{_DIRECTORY}/{name}" for name in _NAMES]

@@ -1,10 +1,9 @@
-"""What libvirt tells of a domain without waiting for its guest.
+"""Reads domain definitions and metadata without waiting for the guest.
 
-It answers for the metadata, where our mark is, and for the state whatever a QEMU does. The whole
-of a definition is read where that waits for nobody, and remembered for where it would. libvirt
-11.3 lets virDomainGetXMLDesc wait up to 30 s while any other call, whoever made it, waits for the
-guest's QEMU; 9.0 does not. One QEMU that hangs must keep nobody from looking at its domain, nor
-at others.
+libvirt returns a domain's state and metadata, including the mark, even if QEMU hangs. The full XML
+is different: in libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits up to 30 s while any client's
+call is waiting for QEMU. This module therefore reads the XML only when QEMU is idle and otherwise
+uses a cached copy, so that a hung QEMU never blocks the observation of any domain.
 """
 
 from __future__ import annotations
@@ -31,13 +30,13 @@ from blixard.vm.libvirt.errors import (
 from blixard.vm.libvirt.mark import NAMESPACE, REVERT_NAMESPACE, Mark, number, read_mark
 
 BUSY_SECONDS = 1.0
-"""A QEMU that answers does so within milliseconds. After so long it counts as one that hangs."""
+"""A healthy QEMU responds within milliseconds. After this time it is treated as hung."""
 
 _ASK_AGAIN_SECONDS = 0.02
 _INACTIVE = libvirt.VIR_DOMAIN_XML_INACTIVE
 
-# While libvirt writes a guest's memory, it lets few other calls at the domain. A guest that "is
-# migrating" is not among these: so is one that was restored and stays paused.
+# libvirt blocks most other calls on a domain while it writes the guest's memory. The pause reason
+# "migration" is omitted, because a guest that was restored and left paused has it too.
 _WRITING_MEMORY = {
     libvirt.VIR_DOMAIN_PAUSED_SAVE,
     libvirt.VIR_DOMAIN_PAUSED_DUMP,
@@ -48,22 +47,22 @@ _log = logging.getLogger(__name__)
 
 
 def mark_of(domain: Any, *, live: bool = False) -> Mark | None:
-    """The mark of the persistent definition, or of the running guest; None where there is none.
+    """Return the mark of the persistent or live definition; None if there is no mark.
 
-    Of a guest that somebody undefined while it runs, the running guest's is both.
+    For a guest that was undefined while running, the live mark serves as both.
     """
     found = _metadata(domain, NAMESPACE, live=live)
     return None if found is None else read_mark(found)
 
 
 def revert_noted(domain: Any) -> int:
-    """The order of the revert that is noted at the persistent definition; 0 without one."""
+    """Return the revert request number in the persistent definition; 0 if there is none."""
     found = _metadata(domain, REVERT_NAMESPACE, live=False)
     return 0 if found is None else number(found.get("order", ""))
 
 
 def _metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, str] | None:
-    """The attributes of one element that we keep at a domain."""
+    """Return the attributes of one of Blixard's metadata elements, or None."""
     persistent, running = libvirt.VIR_DOMAIN_AFFECT_CONFIG, libvirt.VIR_DOMAIN_AFFECT_LIVE
     for where in (running,) if live else (persistent, running):
         try:
@@ -71,16 +70,16 @@ def _metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, str] |
         except libvirt.libvirtError as error:
             if is_no_metadata(error):
                 return None
-            if not is_wrong_state(error):  # it is off, or has no persistent definition
+            if not is_wrong_state(error):  # the domain is off, or has no persistent definition
                 raise
         else:
-            # S314 warns of hostile XML; this is libvirtd's answer, and libvirtd is root here.
+            # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
             return fromstring(text).attrib  # noqa: S314
     return None
 
 
 def is_held_up(domain: Any) -> bool:
-    """Whether a call that needs the domain's QEMU would have to wait.
+    """Return whether a call that needs the domain's QEMU would have to wait.
 
     Blocks for up to BUSY_SECONDS, since libvirt has no event for the end of a call.
     """
@@ -93,7 +92,7 @@ def is_held_up(domain: Any) -> bool:
             control, _, milliseconds = domain.controlInfo()
         except libvirt.libvirtError as error:
             if is_wrong_state(error):
-                return False  # it is off
+                return False  # the domain is off
             raise
         if control == libvirt.VIR_DOMAIN_CONTROL_OK:
             return False
@@ -103,9 +102,9 @@ def is_held_up(domain: Any) -> bool:
 
 
 def definition_xml(domain: Any, *, live: bool = False) -> str:
-    """The persistent definition, or that of the running guest.
+    """Return the persistent or live definition.
 
-    Raises UNAVAILABLE where libvirt would wait for the guest.
+    Raises UNAVAILABLE if libvirt would wait for the guest.
     """
     if is_held_up(domain):
         raise BlixardError(
@@ -119,9 +118,9 @@ def definition_xml(domain: Any, *, live: bool = False) -> str:
 
 
 class Definitions:
-    """Reads definitions of ours and remembers them. Used by several threads.
+    """Reads and caches the definitions of managed domains. Used by several threads.
 
-    :param accelerator: the one that new definitions are written for.
+    :param accelerator: the accelerator that new definitions are written for.
     """
 
     def __init__(self, accelerator: Accelerator) -> None:
@@ -129,13 +128,14 @@ class Definitions:
         self._read: dict[tuple[str, bool], Definition] = {}
 
     def has_other_accelerator(self, definition: Definition) -> bool:
-        """Whether the definition was written while the node had another accelerator."""
+        """Return whether the definition was written while the node had another accelerator."""
         return definition.accelerator not in {None, self._accelerator}
 
     def read(self, domain: Any, *, live: bool) -> Definition | None:
-        """The persistent definition or the running guest's; None if it has no mark.
+        """Return the persistent or live definition; None if it has no mark.
 
-        Where it cannot be read now: what was read last, with what libvirt tells all the same.
+        If the XML cannot be read now, return the cached definition, updated with the values that
+        libvirt reports without waiting.
         """
         try:
             if not is_held_up(domain):
@@ -150,7 +150,7 @@ class Definitions:
         return self._remembered(domain, live=live)
 
     def forget(self, uuid: str) -> None:
-        """The domain is gone."""
+        """Drop the cached definitions of a removed domain."""
         for live in (False, True):
             self._read.pop((uuid, live), None)
 
@@ -163,7 +163,7 @@ class Definitions:
         known = known or Definition(
             uuid=uuid, name="", revision=0, directory="", owner="", cards=()
         )
-        _, most_kib, memory_kib, vcpus, _ = domain.info()
+        _, max_kib, memory_kib, vcpus, _ = domain.info()
         return replace(
             known,
             name=domain.name(),
@@ -176,5 +176,5 @@ class Definitions:
             reverting=revert_noted(domain),
             vcpus=vcpus,
             memory_kib=memory_kib,
-            max_memory_kib=most_kib,
+            max_memory_kib=max_kib,
         )

@@ -1,7 +1,7 @@
-"""A guest on its way to another host: the call that moves it, and what is asked meanwhile.
+"""Runs and monitors a live migration on the source.
 
-The two have a connection each: libvirt 9.0 has been seen to answer what was asked on the moving one
-only when the move was over.
+The migration call and the monitoring calls use separate connections, because libvirt 9.0 can delay
+other replies on the migration's connection until the migration ends.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ from blixard.vm.migrating import Pace, Sent, Stage
 from blixard.vm.serial import uninterrupted
 
 LOOK_SECONDS = 0.5
-"""libvirt has no event for what a migration has sent."""
+"""Polling interval, because libvirt has no event for migration progress."""
 
 ABORT_AGAIN_SECONDS = 0.2
 
 BESIDE_SECONDS = 2.0
-"""So long a guest that stands still waits for what else there is to bring."""
+"""The most that the `at_switch` task may add to the downtime."""
 
 T = TypeVar("T")
 
@@ -46,8 +46,9 @@ _BROKE = {
     libvirt.VIR_ERR_SYSTEM_ERROR,
     libvirt.VIR_ERR_NO_DOMAIN,
 }
-"""What libvirt says when one of the two processes ends, or what is between them. It is the target
-that does not find the domain, where that gave up.
+"""libvirt's error codes for the loss of either QEMU process or of the connection between them.
+
+NO_DOMAIN comes from a target that has given up the migration.
 """
 _GENERAL = {Code.INTERNAL, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
 
@@ -55,9 +56,9 @@ _log = logging.getLogger(__name__)
 
 
 def is_aborted(error: libvirt.libvirtError) -> bool:
-    """Whether a move ended because it was told to, before its guest had left.
+    """Return whether a migration was aborted on request before the guest left the source.
 
-    An abort that meets the switch has no code of its own: QEMU refuses the command to go on.
+    An abort during the switchover has no dedicated error code: QEMU rejects migrate-continue.
     """
     code = error.get_error_code()
     at_the_switch = code == libvirt.VIR_ERR_INTERNAL_ERROR and "migrate-continue" in str(error)
@@ -65,14 +66,15 @@ def is_aborted(error: libvirt.libvirtError) -> bool:
 
 
 class Departure:
-    """One attempt: `run` it once.
+    """One attempt at a live migration. Call `run` once.
 
-    :param move: the blocking call, which returns when the guest is gone; given a virConnect.
-    :param told: hears how far it is.
-    :param at_switch: what is left to do once the guest stands still, beside the rest of the move.
+    :param move: the blocking migration call, which is given a virConnect and the limits, and
+        returns when the guest has left.
+    :param told: receives progress reports.
+    :param at_switch: runs concurrently with the switchover, once the guest is paused.
     :param why_unresponsive: why the guest's QEMU hangs; '' if it does not. Never waits for QEMU.
-    :param timeout_seconds: after which any other call counts as unanswered. The move itself may
-        take as long as those are answered.
+    :param timeout_seconds: the timeout for monitoring calls. The migration itself has no timeout
+        while those calls succeed.
     """
 
     def __init__(
@@ -108,9 +110,9 @@ class Departure:
         self._hopeless = ""
 
     async def run(self) -> bool:
-        """True when the guest is gone; False when `stop` kept it here.
+        """Return True when the guest has migrated, or False if `stop` aborted the migration.
 
-        Raises FAILED_PRECONDITION for one that writes too fast to get away.
+        Raises FAILED_PRECONDITION if the migration does not converge.
         """
         halted = partial(asyncio.get_running_loop().call_soon_threadsafe, self._switch)
         try:
@@ -141,24 +143,24 @@ class Departure:
             self._threads.stop()
 
     async def stop(self) -> bool:
-        """Have the guest stay; False where it was too late. Returns when that is known."""
+        """Abort the migration and wait for the outcome. Return False if it was too late."""
         self._stopped = True
         self._may_begin.set()
         moving = self._moving
         while moving is not None and not moving.done():
-            await self._ask("stop the move of", migration.abort)  # it may only be about to begin
+            await self._ask("stop the move of", migration.abort)  # the job may not have started yet
             await asyncio.wait({moving}, timeout=ABORT_AGAIN_SECONDS)
         return moving is None or moving.exception() is not None
 
     async def set_pace(self, pace: Pace) -> None:
-        """Change how fast it is sent. It begins once it may switch."""
+        """Change the limits. A held migration starts once its allowed downtime is not zero."""
         self._patience = self._patience.at(pace, self._seen)
         if pace.downtime_ms:
             self._may_begin.set()
         await self._limit()
 
     async def _follow(self, moving: asyncio.Future[None]) -> None:
-        """Look now and then, until the move has ended."""
+        """Poll the migration until it ends."""
         while not moving.done():
             await asyncio.wait({moving}, timeout=LOOK_SECONDS)
             if not moving.done():
@@ -167,7 +169,7 @@ class Departure:
     async def _look(self) -> None:
         seen = await self._ask("follow the move of", migration.look)
         if seen is None or self._beside is not None:
-            return  # it is gone, or stands still: there is nothing more to tell, nor to change
+            return  # the guest has left or is switching over: nothing to report or adjust
         now = seen.figures
         self._sent = sent(now, self._seen, memory_bytes=seen.memory_bytes, halted=seen.halted)
         self._told(self._sent)
@@ -181,7 +183,7 @@ class Departure:
                 await self.stop()
 
     def _switch(self) -> None:
-        """The guest has come to stand still. Who asks libvirt then may hear that it is gone."""
+        """Report the switchover from its event, since a poll may find the guest already gone."""
         if self._beside is None:
             self._begin_beside()
             self._told(replace(self._sent, stage=Stage.SWITCHING))
@@ -193,7 +195,7 @@ class Departure:
         return self._beside
 
     async def _limit(self) -> None:
-        """Tell libvirt how fast, and how long the guest may stand still, where that has changed."""
+        """Apply the bandwidth and downtime limits if they have changed."""
         limits = self._patience.limits(self._seen)
         if limits != self._limits and self._moving is not None:
             self._limits = limits
@@ -228,7 +230,7 @@ class Departure:
         return True
 
     async def _give_up(self) -> None:
-        """Nobody waits for it any more, or libvirt does not answer: leave nothing under way.
+        """Abort the migration after the caller was cancelled or libvirt stopped responding.
 
         A hung QEMU cannot abort. Its migration fails once it runs again, because the caller has
         closed the tunnel by then.
@@ -268,17 +270,17 @@ def _defect(error: BaseException) -> None:
 
 
 def _dial(uri: str, uuid: str, halted: Callable[[], object]) -> Line:
-    """A connection that tells when a guest stands still."""
+    """Open a connection that calls `halted` when the guest pauses for the switchover."""
     ensure_event_loop()
     connect = libvirt.open(uri)
     try:
         domain = connect.lookupByUUIDString(uuid)
         event = libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE
-        known = connect.domainEventRegisterAny(domain, event, _lived, halted)
+        callback_id = connect.domainEventRegisterAny(domain, event, _lived, halted)
     except libvirt.libvirtError:
         connect.close()
         raise
-    return Line(connect, (known,), lambda: None)
+    return Line(connect, (callback_id,), lambda: None)
 
 
 def _lived(

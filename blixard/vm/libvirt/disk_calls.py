@@ -1,4 +1,4 @@
-"""The libvirt backend's part about the size of disks, and volumes."""
+"""Implements disk resizing and volume management for the libvirt backend."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.vm.serial import SerialWork, uninterrupted
 
 
 class DiskCalls:
-    """A base of LibvirtBackend, which sets the attributes."""
+    """A mixin of LibvirtBackend, which sets the attributes."""
 
     _guests: Apart
     _serial: SerialWork

@@ -1,4 +1,4 @@
-"""One disk at a checkpoint, over NBD: which blocks to name, and their content."""
+"""Reads one disk at a checkpoint over NBD: the extents to transfer, and their content."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from blixard.vm.readings import chain_of, check_part
 from blixard.vm.turns import Turn
 
 _ASK_FROM_BYTES = 1 << 20
-"""A shorter extent is read about as fast as QEMU is asked whether it is zero."""
+"""Shorter extents are not checked for zeros, because reading them is about as fast."""
 _STAMPS = "read-only.json"
 
 
 class Naming(Enum):
-    """Which blocks of a disk a reading names."""
+    """Selects which blocks of a disk a read session reports as extents."""
 
     CHANGED = "those in a bitmap"
     OWN = "those that an overlay has of its own"
@@ -30,10 +30,10 @@ class Naming(Enum):
 
 
 class NbdReader:
-    """See blixard.vm.checkpoints.DiskReader.
+    """An implementation of blixard.vm.checkpoints.DiskReader.
 
-    :param link: tells the allocation of the disk.
-    :param marks: tells the bitmap or the depth, where `naming` needs one.
+    :param link: the NBD connection for data and allocation status.
+    :param marks: the NBD connection for the bitmap or allocation depth, if `naming` needs one.
     """
 
     def __init__(self, link: Nbd, marks: Nbd | None, naming: Naming, turn: Turn) -> None:
@@ -46,35 +46,38 @@ class NbdReader:
         self._turn = turn
 
     async def find_extents(self) -> None:
-        """Ask QEMU, once, before anybody reads."""
+        """Query the extents from QEMU. Call this once, before any read."""
         size = self.size_bytes
         if self._naming is Naming.DATA:
-            whole = [Extent(0, size)]
-            named = extents.without(whole, await self._zeros(whole))
+            entire_disk = [Extent(0, size)]
+            named = extents.without(entire_disk, await self._zeros(entire_disk))
         elif self._marks is not None:
             runs = await self._marks.status(0, size)
             await self._marks.close()
-            # One is both a bitmap's flag for a change, and the depth of the topmost file.
+            # The value 1 is both a bitmap's dirty flag and the allocation depth of the top file.
             marked = extents.joined(Extent(at, count) for at, count, flags in runs if flags == 1)
-            long = (one for one in marked if one.length >= _ASK_FROM_BYTES)
+            long = (extent for extent in marked if extent.length >= _ASK_FROM_BYTES)
             named = extents.union(marked, await self._zeros(long))
         else:
             named = []
         self.extents = extents.in_blocks(named, size)
 
     async def read(self, offset: int, length: int) -> bytes:
-        """See DiskReader."""
+        """Implement DiskReader.read."""
         check_part(offset, length, self.size_bytes)
         self._turn.check()
         try:
             return await self.link.read(offset, length)
         except BlixardError:
-            self._turn.check()  # that says more
+            self._turn.check()  # prefer the clearer error for an ended session
             raise
 
     async def _zeros(self, parts: Iterable[Extent]) -> list[Extent]:
-        """Asked twice. QEMU looks at the scratch file and then at the disk, and a block that the
-        guest discards between the two seems to have been zero. It is in the scratch file after.
+        """Return the ranges within `parts` that read as zeros.
+
+        The status is queried twice. QEMU checks the scratch file and then the disk, so a block that
+        the guest discards in between appears to have been zero. By the second query, that block is
+        in the scratch file.
         """
         for _ in range(2):
             parts = extents.joined(
@@ -89,9 +92,9 @@ class NbdReader:
 
 
 def unchanged(directory: Path, paths: Sequence[str], since: str, checkpoint: str) -> set[str]:
-    """Those of the files that are as they were at `since`; notes how they are now. Blocks.
+    """Return the files that are unchanged since `since`, and record their state. Blocks.
 
-    For volumes that a guest only reads, which cannot take a bitmap.
+    This is for read-only volumes, which cannot store a bitmap.
     """
     file = directory / _STAMPS
     try:
@@ -100,9 +103,13 @@ def unchanged(directory: Path, paths: Sequence[str], since: str, checkpoint: str
             return set()
         known = json.loads(file.read_bytes()) if file.exists() else {}
         found = {path: Path(path).stat() for path in paths}
-        now = {path: [one.st_ino, one.st_size, one.st_mtime_ns] for path, one in found.items()}
+        now = {path: [stat.st_ino, stat.st_size, stat.st_mtime_ns] for path, stat in found.items()}
         chain = chain_of(checkpoint)
-        kept = {name: of for name, of in known.items() if chain_of(name) != chain or name == since}
+        kept = {
+            name: stamps
+            for name, stamps in known.items()
+            if chain_of(name) != chain or name == since
+        }
         write_private(file, json.dumps(kept | {checkpoint: now}).encode())
     except OSError as error:
         raise translate_os_error(error, f"writing to {directory}") from error

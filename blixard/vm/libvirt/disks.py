@@ -1,5 +1,7 @@
-"""Volumes and the CD-ROM drive of a running guest. Every function blocks and may raise
-libvirtError; a ``running`` or ``domain`` is a virDomain.
+"""Hot-plugs volumes and changes CD-ROM media in a running guest.
+
+Every function blocks and may raise libvirtError. ``running``, and an untyped ``domain``, is a
+virDomain.
 """
 
 from __future__ import annotations
@@ -19,26 +21,26 @@ from blixard.vm.libvirt.domain_xml import Cache
 from blixard.vm.libvirt.errors import RETRY_AFTER_SECONDS
 from blixard.vm.volume_files import usable_size
 
-# A guest is given five seconds by libvirt for each disk; the call has to end before its caller's.
+# libvirt waits five seconds for each detach, and the total must stay below the call timeout.
 _DETACHING_SECONDS = 15.0
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 
 
 def update_disks(running: Any, domain: Domain, cache: Cache) -> None:
-    """Detach, attach, and change the disc, until the running guest has what is wanted.
+    """Detach and attach volumes and change media until the running guest matches `domain`.
 
-    Raises UNAVAILABLE, naming the volumes, where the guest has not let go of all, or of the
-    disc: it may yet. FAILED_PRECONDITION where it has no room for another disk.
+    Raises UNAVAILABLE, naming the devices, if the guest has not yet released a volume or disc.
+    Raises FAILED_PRECONDITION if the guest has no free port for another disk.
     """
     root = _live(running)
     wanted = {disk.path: disk for disk in domain.disks}
-    there = dict(disks_xml.volumes(root))
-    held = _detach(running, {path: there[path] for path in there.keys() - wanted.keys()})
+    attached = dict(disks_xml.volumes(root))
+    held = _detach(running, {path: attached[path] for path in attached.keys() - wanted.keys()})
     for disk in domain.disks:
-        if disk.path not in there:
+        if disk.path not in attached:
             _attach(running, disk, cache)
     held += _change_disc(running, domain.cdrom)
-    if disks_xml.has_drive(root, disks_xml.DRIVERS):  # else it comes with the next start
+    if disks_xml.has_drive(root, disks_xml.DRIVERS):  # otherwise it is added at the next start
         held += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
     if held:
         raise BlixardError(
@@ -50,7 +52,7 @@ def update_disks(running: Any, domain: Domain, cache: Cache) -> None:
 
 
 def check_volumes(domain: Any) -> None:
-    """Raises FAILED_PRECONDITION, naming the file, for a volume that a start would fail on."""
+    """Raise FAILED_PRECONDITION, naming the file, for a volume that would make a start fail."""
     root = _parsed(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for path, disk in disks_xml.volumes(root):
         try:
@@ -62,13 +64,13 @@ def check_volumes(domain: Any) -> None:
 
 
 def has_volumes(domain: Any) -> bool:
-    """Whether the definition has volumes."""
+    """Return whether the persistent definition has volumes."""
     root = _parsed(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     return any(True for _ in disks_xml.volumes(root))
 
 
 def resize_live(domain: Any, path: str, size_bytes: int) -> bool:
-    """Grow a volume that a running guest has; False where it does not run with it."""
+    """Grow a running guest's volume. Return False if the guest is off or lacks the volume."""
     if not domain.isActive():
         return False
     disk = dict(disks_xml.volumes(_live(domain))).get(path)
@@ -79,7 +81,7 @@ def resize_live(domain: Any, path: str, size_bytes: int) -> bool:
 
 
 def _detach(running: Any, leaving: dict[str, Element]) -> list[str]:
-    """Unplug; the volumes that the guest still has afterwards."""
+    """Detach the volumes, and return descriptions of those that the guest still holds."""
     until = time.monotonic() + _DETACHING_SECONDS
     for path in sorted(leaving):
         if time.monotonic() > until:
@@ -87,7 +89,7 @@ def _detach(running: Any, leaving: dict[str, Element]) -> list[str]:
         try:
             running.detachDeviceFlags(_text(leaving[path]), _LIVE)
         except libvirt.libvirtError:
-            # Asked before and not answered, or gone by now: what is still there tells.
+            # The detach is already pending or complete. The live XML below shows which.
             if not running.isActive():
                 return []
     if not leaving:
@@ -111,7 +113,7 @@ def _attach(running: Any, disk: Disk, cache: Cache) -> None:
     try:
         running.attachDeviceFlags(_text(element), _LIVE)
     except libvirt.libvirtError as error:
-        if "PCI" not in str(error):  # in all languages of libvirt
+        if "PCI" not in str(error):  # present in every translation of the message
             raise
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -120,7 +122,7 @@ def _attach(running: Any, disk: Disk, cache: Cache) -> None:
 
 
 def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM) -> list[str]:
-    """Eject and insert; what the guest holds on to, in words."""
+    """Change a drive's media. Return a description of the disc if the guest has locked it."""
     root = _live(running)
     if disks_xml.disc(root, drive) == ("" if cdrom is None else cdrom.path):
         return []
@@ -132,7 +134,7 @@ def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM
     try:
         running.updateDeviceFlags(_text(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
     except libvirt.libvirtError as error:
-        # A guest locks the tray while the disc is mounted, which QEMU says in words alone.
+        # A guest locks the tray while the disc is mounted. QEMU has no error code for this.
         if "tray" not in str(error):
             raise
         return ["the disc in its CD-ROM drive"]
@@ -144,7 +146,7 @@ def _live(domain: Any) -> Element:
 
 
 def _parsed(xml: str) -> Element:
-    # S314 warns of hostile XML; this is libvirtd's answer, and libvirtd is root here.
+    # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
     return fromstring(xml)  # noqa: S314
 
 

@@ -1,4 +1,4 @@
-"""Volumes and the CD-ROM drive in domain XML. Pure.
+"""Writes and reads volumes and CD-ROM drives in domain XML. No I/O.
 
 Source: https://libvirt.org/formatdomain.html#hard-drives-floppy-disks-cdroms
 """
@@ -15,18 +15,18 @@ from blixard.vm.backend import Cdrom, Disk, Domain
 from blixard.vm.libvirt.hardware_xml import connect
 
 CDROM, DRIVERS = "sda", "sdb"
-_ALIAS = "ua-volume-"  # libvirt keeps names that begin with "ua-" as they are given
+_ALIAS = "ua-volume-"  # libvirt preserves aliases that begin with "ua-"
 _TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
 
 
 def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBus) -> None:
-    """The volumes, from the first target after the root disk's and the seed's."""
+    """Add the volumes, starting at the first target after the root disk and the seed."""
     for target, disk in zip(_TARGETS, disks, strict=False):
         devices.append(disk_element(disk, target, cache, bus))
 
 
 def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIRTIO) -> Element:
-    """One volume. Its alias marks it as ours and says which it is."""
+    """Return a volume's element. Its alias marks it as a Blixard volume and holds its name."""
     element = Element("disk", type="file", device="disk")
     SubElement(
         element,
@@ -48,7 +48,7 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
 
 
 def copy_queues(root: Element, disk: Element) -> None:
-    """Give a disk as many queues as the running guest's others have, where that is said."""
+    """Give a disk the queue count of the running guest's other disks, if they specify one."""
     queues = root.find("devices/disk/driver[@queues]")
     driver = disk.find("driver")
     if queues is not None and driver is not None:
@@ -56,16 +56,14 @@ def copy_queues(root: Element, disk: Element) -> None:
 
 
 def add_drives(devices: Element, domain: Domain) -> None:
-    """The drive, with or without a disc, that the guest boots from after its root disk; and one for
-    drivers, where there are any.
-    """
+    """Add the CD-ROM drive, which boots after the root disk, and a drivers drive if needed."""
     devices.append(cdrom_element(domain.cdrom))
     if domain.drivers is not None:
         devices.append(cdrom_element(domain.drivers, DRIVERS))
 
 
 def cdrom_element(cdrom: Cdrom | None, drive: str = CDROM) -> Element:
-    """A drive. The image is shared with others and never handed to one."""
+    """Return a CD-ROM drive's element. The image is shared, so libvirt must not chown it."""
     element = Element("disk", type="file", device="cdrom")
     SubElement(element, "driver", name="qemu", type="raw")
     if cdrom is not None:
@@ -79,7 +77,7 @@ def cdrom_element(cdrom: Cdrom | None, drive: str = CDROM) -> Element:
 
 
 def volumes(root: Element) -> Iterator[tuple[str, Element]]:
-    """The volumes in a domain's XML, by the paths of their files."""
+    """Yield the file path and element of each volume in a domain's XML."""
     for disk in root.iterfind("devices/disk"):
         source = disk.find("source")
         if source is not None and is_volume(disk):
@@ -87,32 +85,32 @@ def volumes(root: Element) -> Iterator[tuple[str, Element]]:
 
 
 def is_volume(disk: Element) -> bool:
-    """Whether a disk is a volume of ours."""
+    """Return whether a disk is a Blixard volume."""
     alias = disk.find("alias")
     return alias is not None and alias.get("name", "").startswith(_ALIAS)
 
 
 def volume_name(disk: Element) -> str:
-    """The name of the volume that a disk of ours is."""
+    """Return the name of the volume that a disk element represents."""
     alias = disk.find("alias")
     assert alias is not None, "volumes() gives only such"
     return alias.get("name", "").removeprefix(_ALIAS)
 
 
 def target(disk: Element) -> str:
-    """The name of a disk in its domain, as ``vdc``."""
+    """Return a disk's target name, such as ``vdc``."""
     found = disk.find("target")
     return "" if found is None else found.get("dev", "")
 
 
 def free_target(root: Element) -> str:
-    """The first name that no disk of the domain has."""
+    """Return the first unused target name for a volume."""
     taken = {target(disk) for disk in root.iterfind("devices/disk")}
     return next(name for name in _TARGETS if name not in taken)
 
 
 def disc(root: Element, drive: str = CDROM) -> str:
-    """The path of the image in the CD-ROM drive; empty without a disc, or a drive."""
+    """Return the path of the image in a CD-ROM drive; empty without a disc or drive."""
     for disk in root.iterfind("devices/disk"):
         if target(disk) == drive:
             source = disk.find("source")
@@ -121,12 +119,12 @@ def disc(root: Element, drive: str = CDROM) -> str:
 
 
 def has_drive(root: Element, drive: str = CDROM) -> bool:
-    """Whether the domain has our CD-ROM drive; guests of earlier versions have none."""
+    """Return whether the domain has the CD-ROM drive. Guests from older versions have none."""
     return any(target(disk) == drive for disk in root.iterfind("devices/disk"))
 
 
 def bus_of(root: Element) -> DiskBus:
-    """What a domain's disks are connected by, as its root disk is."""
+    """Return the domain's disk bus, taken from its root disk."""
     found = root.find("devices/disk/target[@dev='vda']")
     named = "" if found is None else found.get("bus", "")
     return next((bus for bus in DiskBus if bus.value == named), DiskBus.VIRTIO)

@@ -1,4 +1,4 @@
-"""A guest's display: one end of a socket pair whose other end libvirt hands to QEMU."""
+"""Connects to a guest's display through a socket pair whose other end libvirt passes to QEMU."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ READ_BYTES = 64 * 1024
 
 
 class Handover:
-    """A descriptor on its way from libvirt's thread to somebody who may have gone meanwhile."""
+    """Passes a descriptor from a libvirt thread to a caller that may have been cancelled."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -24,7 +24,7 @@ class Handover:
         self._descriptor: int | None = None
 
     def put(self, descriptor: int) -> None:
-        """Hand it over; closed at once where nobody waits for it any more."""
+        """Store the descriptor, or close it if the caller has given up."""
         with self._lock:
             if self._given_up:
                 os.close(descriptor)
@@ -32,14 +32,14 @@ class Handover:
                 self._descriptor = descriptor
 
     def take(self) -> int:
-        """The descriptor, which is the caller's from now on."""
+        """Return the descriptor, which the caller then owns."""
         with self._lock:
             descriptor, self._descriptor = self._descriptor, None
         assert descriptor is not None, "nothing was handed over"
         return descriptor
 
     def give_up(self) -> None:
-        """Nobody will take it."""
+        """Close any descriptor that was not taken, including one that arrives later."""
         with self._lock:
             self._given_up = True
             descriptor, self._descriptor = self._descriptor, None
@@ -48,7 +48,7 @@ class Handover:
 
 
 def hand_display(connect: Any, /, *, uuid: str, owner: str, handover: Handover) -> None:
-    """Have QEMU serve a new viewer; raises FAILED_PRECONDITION where there is nothing to see."""
+    """Open a VNC connection. Raises FAILED_PRECONDITION if the guest is off or has no display."""
     domain = our_domain(connect, uuid, owner)
     if not domain.isActive():
         raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is off: it has no display")
@@ -71,7 +71,7 @@ class LibvirtDisplay:
 
     @classmethod
     async def over(cls, descriptor: int) -> LibvirtDisplay:
-        """The stream of a descriptor, which belongs to it from now on."""
+        """Create a stream that takes ownership of `descriptor`."""
         try:
             sock = socket.socket(fileno=descriptor)
         except OSError:
@@ -105,7 +105,7 @@ class LibvirtDisplay:
         try:
             await self._writer.wait_closed()
         except ConnectionError:
-            return  # QEMU hung up first
+            return  # QEMU disconnected first
 
 
 def _ended() -> BlixardError:

@@ -1,10 +1,10 @@
-"""Domain XML from values, and the part of it that is read back. Pure.
+"""Generates domain XML, and parses the parts that Blixard reads back. No I/O.
 
-Source: https://libvirt.org/formatdomain.html; checked in the tests against libvirt's own
-schema. Only x86-64: machine q35.
+Source: https://libvirt.org/formatdomain.html. The tests validate the output against libvirt's
+schema. Only x86-64 with machine type q35 is supported.
 
-Not in the definition, on purpose: autostart (only the node decides what starts), an address
-that a display would listen on, an emulator path (libvirt knows its own).
+The definition deliberately omits autostart (only the node decides what starts), a listen address
+for the display, and the emulator path (libvirt finds it).
 """
 
 from __future__ import annotations
@@ -54,21 +54,24 @@ register_namespace(MARK_PREFIX, NAMESPACE)
 class Cache(StrEnum):
     """How QEMU opens the root disk."""
 
-    NONE = "none"  # O_DIRECT: the guest's own cache is the only one
+    NONE = "none"  # O_DIRECT: only the guest caches data
     WRITEBACK = "writeback"  # for file systems without O_DIRECT; a guest's flush still reaches disk
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True):
-    """What is read back from a marked definition.
+    """The values parsed from a definition that has a mark.
 
-    ``disk_path`` is the root disk's; empty where somebody took it out. ``changed`` names what
-    somebody else has changed. ``boot_revision`` is in a running guest's: that of its boot.
-    ``vcpus`` and ``memory_kib`` are what the guest has, the maxima what it can have without a
-    restart; 0 where the text does not say. ``has_display``: whether there is a screen to look at.
-    ``reverting`` is the order of the note that revert_xml() makes; 0 without one. ``addresses`` are
-    those that DHCP is to give to its cards, by MAC. ``machine`` is the machine type, ``platform``
-    the number of the platform; in a running guest's, that of its boot. ``accelerator`` is the one
-    that the domain's type asks for.
+    :param disk_path: the root disk's file; empty if the disk was removed outside Blixard.
+    :param changed: the parts of the definition that have drifted.
+    :param boot_revision: in a live definition, the revision that the guest booted from.
+    :param vcpus: the current count. Like ``memory_kib``, it can grow to its maximum without a
+        restart. These four values are 0 if the XML omits them.
+    :param has_display: whether the domain has a graphical display.
+    :param reverting: the request number in the note from revert_xml(); 0 without a note.
+    :param machine: the machine type.
+    :param platform: the CPU baseline's number; in a live definition, the number at boot.
+    :param addresses: the DHCP reservations of the domain's NICs, by MAC address.
+    :param accelerator: the accelerator that the domain type requires.
     """
 
     uuid: str
@@ -99,7 +102,7 @@ def domain_xml(
     owner: str = "",
     networks: NetworkTable = BUILT_IN_ALONE,
 ) -> str:
-    """The persistent definition; raises INVALID_ARGUMENT for a value no backend accepts."""
+    """Return the persistent definition. Raises INVALID_ARGUMENT for an invalid value."""
     check_domain(domain, networks.names)
     root = Element("domain", type=_DOMAIN_TYPE[accelerator])
     _text(root, "name", domain.name)
@@ -129,8 +132,9 @@ def domain_xml(
 
 
 def mark_xml(domain: Domain, owner: str, *, boot_revision: int, platform: int = 0) -> str:
-    """The mark by itself, in the form that virDomainSetMetadata takes: outside its namespace,
-    which libvirt adds. ``boot_revision`` and ``platform``: what the running guest was started from.
+    """Return the mark for virDomainSetMetadata, without the namespace that libvirt adds.
+
+    ``boot_revision`` and ``platform`` are the values that the running guest booted with.
     """
     mark = _mark(domain, owner, platform).attrib | {"boot": str(boot_revision)}
     return tostring(Element("domain", mark), encoding="unicode")
@@ -147,7 +151,7 @@ def _mark(domain: Domain, owner: str, platform: int) -> Element:
 
 
 def read_definition(xml: str) -> Definition | None:
-    """The definition in an XML that libvirt returned; None if it has no mark of ours.
+    """Parse domain XML that libvirt returned; None if it has no mark.
 
     Raises INTERNAL for text that is not XML.
     """
@@ -177,22 +181,22 @@ def read_definition(xml: str) -> Definition | None:
 
 
 def unmarked_disk(xml: str) -> str:
-    """The path of the root disk of a definition without our mark; empty where there is a mark."""
+    """Return the root disk's path if the definition has no mark; otherwise ''."""
     root = parsed(xml)
     return "" if root.find(f"metadata/{_MARK}") is not None else root_disk_path(root)
 
 
 def parsed(xml: str) -> Element:
-    """What libvirt answered, as a tree. Raises INTERNAL for text that is not XML."""
+    """Parse XML from libvirt. Raises INTERNAL if it is malformed."""
     try:
-        # S314 warns of hostile XML; this is libvirtd's answer, and libvirtd is root here.
+        # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
         return fromstring(xml)  # noqa: S314
     except ParseError as error:
         raise BlixardError(Code.INTERNAL, f"libvirt returned malformed XML: {error}") from error
 
 
 def agent_state(xml: str) -> str:
-    """The state of the guest agent's channel in a live XML: ``connected``, ``disconnected`` or ''.
+    """Return the agent channel's state in live XML: ``connected``, ``disconnected`` or ''.
 
     Raises INTERNAL for text that is not XML.
     """
@@ -203,7 +207,7 @@ def agent_state(xml: str) -> str:
 
 
 def revert_xml(order: int) -> str:
-    """The note of a revert's order, in the form that virDomainSetMetadata takes."""
+    """Return the metadata that records a revert request, for virDomainSetMetadata."""
     return tostring(Element("revert", order=str(order)), encoding="unicode")
 
 
@@ -213,7 +217,7 @@ def _reverting(root: Element) -> int:
 
 
 def root_disk_path(root: Element) -> str:
-    """The file of the root disk; '' where somebody took that out."""
+    """Return the root disk's file; '' if the disk was removed from the definition."""
     for disk in root.iterfind("devices/disk"):
         target, source = disk.find("target"), disk.find("source")
         if target is not None and source is not None and target.get("dev") == ROOT_DISK:
@@ -245,10 +249,10 @@ def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
         SubElement(clock, "timer", name="hypervclock", present="yes")
     _text(root, "on_poweroff", "destroy")
     _text(root, "on_reboot", "restart")
-    # Not restart: a crash must be seen, and only the node decides what starts.
+    # Do not restart: a crash must be visible, and only the node decides what starts.
     _text(root, "on_crash", "destroy")
     power = SubElement(root, "pm")
-    # A suspended guest answers neither the power button nor its watchers.
+    # A suspended guest responds neither to the power button nor to monitoring.
     SubElement(power, "suspend-to-mem", enabled="no")
     SubElement(power, "suspend-to-disk", enabled="no")
 
@@ -268,7 +272,7 @@ def _add_overlay(devices: Element, overlay: Overlay, cache: Cache, bus: DiskBus)
     backing = SubElement(disk, "backingStore", type="file")
     SubElement(backing, "format", type=overlay.base_format)
     base = SubElement(backing, "source", file=overlay.base_path)
-    # The base is shared by many domains and never handed to one.
+    # Many domains share the base image, so libvirt must not change its owner.
     SubElement(base, "seclabel", model="dac", relabel="no")
     SubElement(backing, "backingStore")
     hardware_xml.connect(disk, ROOT_DISK, bus)
@@ -276,7 +280,7 @@ def _add_overlay(devices: Element, overlay: Overlay, cache: Cache, bus: DiskBus)
 
 
 def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
-    # virtio has no CD-ROM drives, and SATA no disks that are only read.
+    # virtio has no CD-ROM drives, and SATA has no read-only disks.
     kind = "disk" if bus is DiskBus.VIRTIO else "cdrom"
     disk = SubElement(devices, "disk", type="file", device=kind)
     SubElement(disk, "driver", name="qemu", type="raw")

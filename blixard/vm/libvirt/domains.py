@@ -1,5 +1,6 @@
-"""What is done to domains over an open connection. Every function blocks and may raise
-libvirtError; each takes a ``virConnect`` first and is safe to repeat.
+"""Defines, starts, stops and removes domains over an open connection.
+
+Every function blocks, may raise libvirtError, and is idempotent.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ UNDEFINE_ALL = (
 UNDEFINE_ALONE = (
     UNDEFINE_ALL & ~libvirt.VIR_DOMAIN_UNDEFINE_NVRAM | libvirt.VIR_DOMAIN_UNDEFINE_KEEP_NVRAM
 )
-"""Leaves the domain's own files where they are."""
+"""Flags that undefine a domain but keep the files in its directory."""
 
 
 class Function(Protocol):
-    """A function here that acts on one domain of ours and returns nothing."""
+    """A function that acts on one managed domain and returns nothing."""
 
     def __call__(self, connect: Any, /, *, uuid: str, owner: str) -> None: ...
 
@@ -48,13 +49,14 @@ class Function(Protocol):
 def define(
     connect: Any, /, *, domain: Domain, xml: str, owner: str, network: str, known: str = ""
 ) -> None:
-    """Make or replace the persistent definition; libvirt checks it against its schema. DHCP keeps
-    the domain's addresses from then on, and no other that it had.
+    """Create or replace the persistent definition, and update its DHCP reservations.
+
+    libvirt validates the XML against its schema.
 
     :param network: the libvirt network behind ``nat``.
-    :param known: the definition that a new domain had elsewhere; its devices keep their places.
+    :param known: a migrated domain's definition on the source, whose PCI addresses are kept.
 
-    Raises FAILED_PRECONDITION where the host does not have the firmware.
+    Raises FAILED_PRECONDITION if the host does not have the firmware.
     """
     found = look_up(connect, domain.uuid, owner)
     had = {} if found is None or found.mark is None else found.mark.addresses
@@ -81,11 +83,11 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
 
 
 def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """Press the power button; no guest agent is asked, which could block.
+    """Press the ACPI power button. The guest agent is not used, because it could block.
 
-    libvirt presses it for a running guest alone. One that is paused again at once, by a full
-    disk, is one that ignores the button. So is one whose QEMU hangs: each further press would
-    wait with the first.
+    libvirt can signal only a running guest, so a paused guest is resumed first. A guest that pauses
+    again immediately, because of a full disk, is treated as ignoring the button. So is a guest
+    whose QEMU hangs, because every further press would block as well.
     """
     domain = our_domain(connect, uuid, owner)
     if is_held_up(domain):
@@ -99,26 +101,26 @@ def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
 
 
 def destroy(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """SIGTERM to qemu, then SIGKILL; returns when it is gone."""
+    """Send SIGTERM and then SIGKILL to QEMU. Return when the process has exited."""
     domain = our_domain(connect, uuid, owner)
     if domain.isActive():
         _unless_so(domain.destroy, lambda: not domain.isActive())
 
 
 def pause(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """Halt the vCPUs; a guest that is off, or paused for whatever reason, stays as it is."""
+    """Pause the vCPUs. Do nothing if the guest is off or already paused for any reason."""
     domain = our_domain(connect, uuid, owner)
     if _is(domain, DomainState.RUNNING):
         _unless_so(domain.suspend, lambda: not _is(domain, DomainState.RUNNING))
 
 
 def resume(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """Let the vCPUs of a paused guest run."""
+    """Resume a paused guest."""
     _let_go_on(our_domain(connect, uuid, owner))
 
 
 def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """Press the reset button; QEMU keeps a paused guest paused over it."""
+    """Press the reset button, then resume the guest, because QEMU keeps it paused otherwise."""
     domain = our_domain(connect, uuid, owner)
     if domain.isActive():
         _unless_so(domain.reset, lambda: not domain.isActive())
@@ -126,7 +128,7 @@ def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
 
 
 def is_shorter(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bool:
-    """Whether the root disk is; raises FAILED_PRECONDITION where that cannot be told."""
+    """Return whether the root disk is below `size_bytes`; FAILED_PRECONDITION if unreadable."""
     definition = definition_of(our_domain(connect, uuid, owner))
     size = disk_size(definition)
     if size is None:
@@ -137,9 +139,9 @@ def is_shorter(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bo
 
 
 def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str:
-    """Make the root disk of a guest that is on so long.
+    """Grow the root disk of an active guest.
 
-    Returns the path of the disk where the guest is off and that is left to do; else ''.
+    Returns the disk's path if the guest is off and the caller must grow the file; otherwise ''.
     """
     if not is_shorter(connect, uuid=uuid, owner=owner, size_bytes=size_bytes):
         return ""
@@ -154,7 +156,7 @@ def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str
 
 
 def grow_volume(connect: Any, /, *, uuid: str, owner: str, path: str, size_bytes: int) -> bool:
-    """Grow a volume through the guest that runs with it; False where none does."""
+    """Grow a volume through the running guest. Return False if the guest is not using it."""
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
         return False
@@ -176,12 +178,12 @@ def undefine(
     network: str,
     macs: Collection[str] = (),
 ) -> None:
-    """Force off and forget, with the addresses that DHCP keeps; else nothing to do when unknown.
+    """Force off and undefine the domain if it exists, and remove its DHCP reservations.
 
     :param network: the libvirt network behind ``nat``.
-    :param macs: of the cards that a domain had which is gone already: it may have moved away.
+    :param macs: the MAC addresses to release if the domain is already gone, as after a migration.
 
-    Raises FAILED_PRECONDITION if the domain is not ours or lives in another directory.
+    Raises FAILED_PRECONDITION if the domain is not managed or uses another directory.
     """
     found = look_up(connect, uuid, owner)
     if found is None:
@@ -208,10 +210,10 @@ def undefine(
 
 
 def clear_volumes(domain: Any) -> None:
-    """Remove the snapshots of a domain that is off from its volumes, which stay.
+    """Delete the snapshots of a stopped domain that has volumes, because volumes outlive it.
 
-    Another domain's snapshot of the same name would lie beside them, and a revert to it take
-    the older one: QEMU tells those in a file apart by their names.
+    QEMU identifies the snapshots in a file by name. If another domain later took a snapshot with
+    the same name, a revert would restore the older snapshot.
     """
     if not has_volumes(domain):
         return
@@ -224,7 +226,7 @@ def clear_volumes(domain: Any) -> None:
 
 
 def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: bool) -> None:
-    """Tie a stream to the first console; raises FAILED_PRECONDITION for a domain that is off.
+    """Attach a stream to the first console. Raises FAILED_PRECONDITION if the domain is off.
 
     Without SAFE or FORCE libvirt would let two readers share the output at random.
     """
@@ -245,7 +247,7 @@ def _is(domain: Any, state: DomainState) -> bool:
 
 
 def _unless_so(act: Any, already: Any) -> None:
-    """Act; that somebody else got there first, between our look and our act, is no error."""
+    """Call `act`, ignoring a wrong-state error if `already()` shows that the goal was reached."""
     try:
         act()
     except libvirt.libvirtError as error:

@@ -1,4 +1,4 @@
-"""libvirtError to BlixardError. Source: libvirt's virterror.h."""
+"""Translates libvirtError to BlixardError. Source: libvirt's virterror.h."""
 
 from __future__ import annotations
 
@@ -35,55 +35,55 @@ _CODES = {
     libvirt.VIR_ERR_OPERATION_DENIED: Code.PERMISSION_DENIED,
 }
 
-# The parts of libvirt that carry a call to libvirtd: whatever fails there, the call did.
+# libvirt's transport layers. Any error from them means that the connection failed.
 _CONNECTION_DOMAINS = (libvirt.VIR_FROM_RPC, libvirt.VIR_FROM_REMOTE)
 
 _LOST = {libvirt.VIR_ERR_NO_CONNECT, libvirt.VIR_ERR_INVALID_CONN, libvirt.VIR_ERR_RPC}
 
-# Where the code is too general: it is the host's state, not the request, that is in the way.
+# Generic codes, which indicate a problem with the host's state and not with the request.
 _GENERAL_CODES = {
     libvirt.VIR_ERR_SYSTEM_ERROR: Code.FAILED_PRECONDITION,
     libvirt.VIR_ERR_OPERATION_FAILED: Code.FAILED_PRECONDITION,
 }
 
 _EXHAUSTED = (errno.ENOMEM, errno.ENOSPC, errno.EDQUOT, errno.EMFILE)
-# QEMU tells why it could not start only in words, which libvirt passes on. They are English, as
-# libvirt starts it so; its own are in libvirtd's language, but with the number.
+# QEMU reports why it could not start only as text, which is English because of how libvirt starts
+# QEMU. libvirt's own errors are localized, but carry the errno.
 _EXHAUSTED_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTED)
 
 
 def is_lost(error: libvirt.libvirtError) -> bool:
-    """Whether it was the connection that failed, whatever was asked over it."""
+    """Return whether the connection failed, as opposed to the specific call."""
     return error.get_error_domain() in _CONNECTION_DOMAINS or error.get_error_code() in _LOST
 
 
 def is_no_domain(error: libvirt.libvirtError) -> bool:
-    """Whether libvirt does not know the domain, or no longer does."""
+    """Return whether the domain does not exist."""
     return bool(error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN)
 
 
 def is_no_network(error: libvirt.libvirtError) -> bool:
-    """Whether libvirt does not know the network, or no longer does, or knows of none at all."""
+    """Return whether the network does not exist, or libvirt has no network support."""
     return error.get_error_code() in {libvirt.VIR_ERR_NO_NETWORK, libvirt.VIR_ERR_NO_SUPPORT}
 
 
 def is_no_metadata(error: libvirt.libvirtError) -> bool:
-    """Whether the domain lacks the element that was asked for."""
+    """Return whether the domain lacks the requested metadata element."""
     return bool(error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_METADATA)
 
 
 def is_no_snapshot(error: libvirt.libvirtError) -> bool:
-    """Whether the domain does not have the snapshot, or no longer does."""
+    """Return whether the snapshot does not exist."""
     return bool(error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_SNAPSHOT)
 
 
 def is_wrong_state(error: libvirt.libvirtError) -> bool:
-    """Whether the domain's state does not allow the call: it is off, or already on."""
+    """Return whether the domain's state, such as off or already active, forbids the call."""
     return bool(error.get_error_code() == libvirt.VIR_ERR_OPERATION_INVALID)
 
 
 def translate(error: libvirt.libvirtError, operation: str) -> BlixardError:
-    """The BlixardError for a failed call; chain it to the cause."""
+    """Return the BlixardError for a failed call. The caller chains the cause."""
     message = " ".join(str(error).split())[:_MESSAGE_CHARACTERS]
     code = _code(error, message)
     return BlixardError(

@@ -1,9 +1,9 @@
-"""libvirt's event loop, on a thread of its own for the life of the process.
+"""Runs libvirt's event loop on a dedicated thread for the life of the process.
 
-libvirt allows one event loop implementation a process and no change of it. Its own, on its
-own thread, is chosen over libvirtaio: while calls block in other threads, libvirt updates its
-watches from those threads, which asyncio's add_reader does not allow; and keepalive must go on
-while the asyncio loop is busy.
+libvirt allows one event loop implementation per process, which cannot be changed. The default
+implementation is used instead of libvirtaio for two reasons: libvirt updates its watches from the
+threads that make blocking calls, which asyncio's add_reader does not allow; and keepalive must
+continue while the asyncio loop is busy.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ def ensure_event_loop() -> None:
 
 
 def _run() -> None:
-    # A failure ends the thread through threading.excepthook: without events and keepalive
-    # there is nothing to go on with, and retrying would spin.
+    # A failure ends the thread through threading.excepthook. Retrying would spin, and there is no
+    # way to continue without events and keepalive.
     while True:
         libvirt.virEventRunDefaultImpl()
 
 
 def _ignore(context: None, error: list[Any]) -> None:
-    """libvirt prints each error to stderr unless told otherwise; each is also raised."""
+    """Suppress libvirt's default of printing errors to stderr. Each error is also raised."""

@@ -1,6 +1,6 @@
-"""UEFI, which libvirt looks for among the firmware that the host has.
+"""Translates libvirt's error for missing UEFI firmware.
 
-libvirt 9.0 looks when a guest starts, later versions when it is defined.
+libvirt 9.0 selects the firmware when a guest starts; later versions when it is defined.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ import libvirt
 
 from blixard.model.errors import BlixardError, Code
 
-# "Unable to find any firmware to satisfy 'efi'" (9.0), "Unable to find 'efi' firmware that is
-# compatible with the current configuration" (11.3), or the like in libvirtd's language. The code is
-# that of many errors.
+# Matches "Unable to find any firmware to satisfy 'efi'" (9.0), "Unable to find 'efi' firmware that
+# is compatible with the current configuration" (11.3), and their translations. The error code is
+# shared with many other errors.
 _NOT_FOUND = re.compile(r"[^\w./-]efi[^\w./-]")
 
 
 @contextmanager
 def firmware_looked_for() -> Iterator[None]:
-    """Raises FAILED_PRECONDITION where libvirt finds none, which it tells in words alone."""
+    """Raise FAILED_PRECONDITION if libvirt's error text shows that UEFI firmware is missing."""
     try:
         yield
     except libvirt.libvirtError as error:

@@ -1,7 +1,7 @@
-"""The variables of a guest's UEFI firmware, read where they are while it stands still.
+"""Saves the UEFI variables of a paused, newly migrated guest from its memory to their file.
 
-They travel in the guest's memory, and QEMU writes them to their file when the guest first goes on.
-One whose process ends before that would boot with those of a new machine.
+The variables migrate as part of guest memory, and QEMU writes the file only when the guest first
+resumes. If the process ended before that, the guest would boot with default variables.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ import libvirt
 from blixard.vm.libvirt.domain_xml import parsed
 
 _TOP = 1 << 32
-"""Where the firmware's memory ends: the code is there, the variables right below it."""
+"""The end of the firmware's address range. The code ends here, with the variables just below."""
 _PEEK_BYTES = 1 << 20
 
 
 def write_variables(domain: Any) -> None:
-    """Bring the file of a paused guest up to date. Blocks, may raise libvirtError and OSError."""
+    """Update a paused guest's variables file. Blocks; may raise libvirtError and OSError."""
     root = parsed(domain.XMLDesc())
     code, variables = root.findtext("os/loader", ""), root.findtext("os/nvram", "")
     if not (code and variables):
@@ -32,7 +32,7 @@ def write_variables(domain: Any) -> None:
         count = min(size - len(held), _PEEK_BYTES)
         held += domain.memoryPeek(begin + len(held), count, libvirt.VIR_MEMORY_PHYSICAL)
     if Path(variables).read_bytes() != held:
-        # In place: QEMU has it open, and goes on with the same content.
+        # Write in place: QEMU has the file open, and continues with the same content.
         fd = os.open(variables, os.O_WRONLY | os.O_CLOEXEC)
         try:
             os.pwrite(fd, held, 0)

@@ -1,7 +1,7 @@
-"""Foreign domains: what their definitions say, and whether their disks can be taken over.
+"""Inspects foreign domains and checks whether their disks can be adopted.
 
-Nothing here changes a domain. Functions that take a ``virConnect`` block and may raise
-libvirtError. Source of the elements: https://libvirt.org/formatdomain.html
+Only `discard` changes a domain. Functions that take a ``virConnect`` block and may raise
+libvirtError. XML reference: https://libvirt.org/formatdomain.html
 """
 
 from __future__ import annotations
@@ -36,13 +36,15 @@ _BY_IMPORT = "give the output of virsh dumpxml to blixard vm import, which reads
 
 
 def foreign(connect: Any, /, *, owner: str, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
-    """All domains without our mark, and those that are left over, by name."""
+    """Return all unmanaged and orphaned domains, sorted by name."""
     found = (_foreign(domain, owner, left) for domain in connect.listAllDomains())
-    return tuple(sorted((one for one in found if one is not None), key=lambda one: one.name))
+    return tuple(
+        sorted((entry for entry in found if entry is not None), key=lambda entry: entry.name)
+    )
 
 
 def discard(connect: Any, /, *, name: str, owner: str, left: Left) -> str:
-    """Undefine a domain that is left over and off; its directory, which is to go as well."""
+    """Undefine a stopped, orphaned domain. Return its directory for the caller to remove."""
     discardable(foreign(connect, owner=owner, left=left), name)
     domain = connect.lookupByName(name)
     if domain.isActive():
@@ -61,7 +63,7 @@ def discard(connect: Any, /, *, name: str, owner: str, left: Left) -> str:
 def describe(
     connect: Any, /, *, name: str, owner: str, left: Left = nothing_left
 ) -> tuple[ForeignDomain, Machine]:
-    """A domain that can be adopted now; raises as `adoptable`."""
+    """Describe a domain that can be adopted now. Raises as `adoptable` does."""
     domain = adoptable(foreign(connect, owner=owner, left=left), name)
     machine = libvirt_domain.read(_parse(connect.lookupByName(name), left_over=domain.left_over))
     return domain, replace(machine, disks=tuple(map(_measured, machine.disks)))
@@ -104,13 +106,13 @@ def _foreign(domain: Any, owner: str, left: Left) -> ForeignDomain | None:
 
 
 def _hanging(domain: Any, *, left_over: bool) -> ForeignDomain:
-    """What libvirt tells of a domain whose definition it would wait with."""
-    _, most_kib, _, vcpus, _ = domain.info()
+    """Describe a domain whose QEMU hangs, without reading its XML."""
+    _, max_kib, _, vcpus, _ = domain.info()
     return ForeignDomain(
         name=domain.name(),
         uuid=domain.UUIDString(),
         vcpus=vcpus,
-        memory_mib=most_kib // 1024,
+        memory_mib=max_kib // 1024,
         macs=(),
         disk_path="",
         problem="it is on, and its QEMU does not answer: shut it down first",
@@ -119,9 +121,10 @@ def _hanging(domain: Any, *, left_over: bool) -> ForeignDomain:
 
 
 def _parse(domain: Any, *, left_over: bool) -> Element:
-    """Its definition, with the volumes of libvirt's pools as the files that they are.
+    """Parse the persistent definition, resolving storage pool volumes to their files.
 
-    :param left_over: then without volumes of ours, which are told as such, and without its seed.
+    :param left_over: keep only the root disk. An orphaned domain's volumes are reported separately,
+        and its seed is not adopted.
     """
     root = tree(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for devices in root.iterfind("devices"):
@@ -135,7 +138,7 @@ def _parse(domain: Any, *, left_over: bool) -> Element:
 
 def _resolve(connect: Any, disk: Element) -> None:
     for source in disk.iterfind("source"):
-        with suppress(libvirt.libvirtError):  # its pool is not there: then it is told as no file
+        with suppress(libvirt.libvirtError):  # without its pool, the disk is reported as not a file
             pool = connect.storagePoolLookupByName(source.get("pool", ""))
             volume = pool.storageVolLookupByName(source.get("volume", ""))
             if volume.info()[0] == libvirt.VIR_STORAGE_VOL_FILE:
@@ -150,7 +153,7 @@ def _state_problem(domain: Any) -> str:
 
 
 def platform_problem(root: Element) -> str:
-    """Why a machine such as a definition describes is none that can be had here; '' if it is."""
+    """Return why Blixard cannot provide the machine that a definition describes; or ''."""
     if problem := libvirt_domain.platform_problem(root):
         return problem
     return "it has devices of the host" if root.find("devices/hostdev") is not None else ""
@@ -190,10 +193,10 @@ def _disk_problem(disk: Element) -> str:
 
 
 def _chain_problem(path: Path, format_: str) -> str:
-    """Why a disk with what it is based on is not safe to read.
+    """Return why a disk and its backing chain are unsafe to read; or ''.
 
-    A base without a stated format would be probed, and a raw one that its guest could write
-    may pose as anything.
+    A backing file without an explicit format would be probed, and a raw file that a guest could
+    write can pose as any format.
     """
     for _ in range(CHAIN_MAX):
         if not path.is_file():
@@ -212,7 +215,7 @@ def _chain_problem(path: Path, format_: str) -> str:
 
 
 def unchanged_since(path: Path, before: os.stat_result) -> None:
-    """Raises CONFLICT where a file was written, or replaced, since `before`."""
+    """Raise CONFLICT if the file was written or replaced since `before`."""
     now = path.stat()
     if (now.st_ino, now.st_size, now.st_mtime_ns) != (
         before.st_ino,

@@ -1,7 +1,7 @@
-"""Disk buses, the TPM and what Windows expects of a machine, in domain XML. Pure.
+"""Writes disk buses, the TPM and Windows-specific features in domain XML. No I/O.
 
-Source: https://libvirt.org/formatdomain.html. A disk has the same name on every bus (vda is the
-root disk): the name is libvirt's alone, and its place on the bus is written out.
+Source: https://libvirt.org/formatdomain.html. A disk has the same target name on every bus (vda is
+the root disk). Only libvirt uses that name, and the bus address is set explicitly.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from blixard.vm.backend import Accelerator, Domain
 
 _SATA_PORTS = 6
 _SATA_DRIVES = 2
-"""The first ports are those of the CD-ROM drives."""
+"""The first SATA ports are reserved for the CD-ROM drives."""
 _SATA_SLOT = 0x18
-"""On the machine's own bus, far from the root ports. libvirt would add a PCI bridge otherwise."""
+"""A slot on the root bus, clear of the root ports. libvirt would otherwise add a PCI bridge."""
 
 _ENLIGHTENMENTS = ("relaxed", "vapic", "spinlocks")
 _ENLIGHTENMENTS_OF_KVM = ("vpindex", "runtime", "synic", "stimer", "tlbflush", "ipi")
-"""Those that QEMU's docs/system/i386/hyperv.rst recommends, and that let a guest move."""
+"""Enlightenments that QEMU's docs/system/i386/hyperv.rst recommends and that allow migration."""
 
 
 def connect(disk: Element, name: str, bus: DiskBus) -> None:
-    """Give a disk its name, as ``vdc``, and the place on the bus that follows from that."""
+    """Set a disk's target name, such as ``vdc``, and the bus address derived from that name."""
     SubElement(disk, "target", dev=name, bus=bus.value)
     if bus is DiskBus.VIRTIO:
         return
@@ -36,12 +36,12 @@ def connect(disk: Element, name: str, bus: DiskBus) -> None:
 
 
 def add_controllers(devices: Element, domain: Domain) -> None:
-    """What the disks are connected to; called when all are there."""
+    """Add the disk controllers. Call this after all disks have been added."""
     if domain.disk_bus is DiskBus.SCSI:
         scsi = SubElement(devices, "controller", type="scsi", index="0", model="virtio-scsi")
-        if domain.max_vcpus:  # as machine_xml.add_disk_queues
+        if domain.max_vcpus:  # see blixard.vm.libvirt.machine_xml.add_disk_queues
             SubElement(scsi, "driver", queues=str(domain.vcpus))
-    used = {int(one.get("controller", "0")) for one in devices.iterfind("disk/address")}
+    used = {int(address.get("controller", "0")) for address in devices.iterfind("disk/address")}
     for index in sorted(used - {0}):  # the first SATA controller is part of the machine
         sata = SubElement(devices, "controller", type="sata", index=str(index))
         slot = f"{_SATA_SLOT + index:#04x}"
@@ -49,14 +49,14 @@ def add_controllers(devices: Element, domain: Domain) -> None:
 
 
 def add_tpm(devices: Element, domain: Domain) -> None:
-    """A TPM 2.0 by swtpm. Its state outlasts the definition: see blixard.vm.libvirt.tpm_state."""
+    """Add a swtpm TPM 2.0 whose state outlives the definition (blixard.vm.libvirt.tpm_state)."""
     if domain.tpm:
         tpm = SubElement(devices, "tpm", model="tpm-crb")
         SubElement(tpm, "backend", type="emulator", version="2.0", persistent_state="yes")
 
 
 def add_features(features: Element, domain: Domain, accelerator: Accelerator) -> None:
-    """Hyper-V's interfaces, and the mode in which firmware guards the keys of secure boot."""
+    """Add the Hyper-V enlightenments, and SMM, which protects the secure boot keys."""
     if domain.hyperv:
         hyperv = SubElement(features, "hyperv", mode="custom")
         more = _ENLIGHTENMENTS_OF_KVM if accelerator is Accelerator.KVM else ()
@@ -69,7 +69,7 @@ def add_features(features: Element, domain: Domain, accelerator: Accelerator) ->
 
 
 def add_topology(cpu: Element, domain: Domain) -> None:
-    """The CPUs of a Windows guest are cores: it uses two sockets at most, unless it is a server."""
+    """Present a Windows guest's vCPUs as cores: non-server editions use at most two sockets."""
     if domain.hyperv:
         cores = str(domain.max_vcpus or domain.vcpus)
         SubElement(cpu, "topology", sockets="1", cores=cores, threads="1")

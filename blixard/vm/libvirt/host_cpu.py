@@ -1,4 +1,4 @@
-"""What machine types and CPU a host can give its guests. Blocks, and may raise libvirtError."""
+"""Queries the machine types and CPU that a host offers. Blocks; may raise libvirtError."""
 
 from __future__ import annotations
 
@@ -21,23 +21,22 @@ _log = logging.getLogger(__name__)
 
 
 def offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | None:
-    """Machine types with a version, and the CPU without what would keep a guest from moving; None
-    where libvirt does not tell.
-    """
+    """Return the versioned machine types and the migratable CPU; None if libvirt lacks either."""
     capabilities = connect.getCapabilities()
     machines, cpu = cpu_xml.machines(capabilities), _cpu(connect, accelerator, capabilities)
     return HostOffer(machines=machines, cpu=cpu) if machines and cpu else None
 
 
 def _cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu | None:
-    """libvirt names the CPU of a host alone in few words; as a baseline of one, in many."""
-    of = (None, ARCHITECTURE, cpu_xml.MACHINE, _TYPE[accelerator])
+    """Describe the host's CPU. A baseline of this single host yields the full feature list."""
+    selector = (None, ARCHITECTURE, cpu_xml.MACHINE, _TYPE[accelerator])
     try:
-        host = cpu_xml.host_model(connect.getDomainCapabilities(*of))
+        host = cpu_xml.host_model(connect.getDomainCapabilities(*selector))
         if not host:
             return None
-        short, whole = (
-            connect.baselineHypervisorCPU(*of, [host], flags) for flags in (_MIGRATABLE, _WHOLE)
+        short, expanded = (
+            connect.baselineHypervisorCPU(*selector, [host], flags)
+            for flags in (_MIGRATABLE, _WHOLE)
         )
         models = tuple(sorted(connect.getCPUModelNames(ARCHITECTURE)))
     except libvirt.libvirtError as error:
@@ -45,7 +44,7 @@ def _cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu |
             raise
         _log.warning("libvirt does not tell what CPU guests can have here: %s", error)
         return None
-    found = cpu_xml.read_cpu(short, whole, models)
+    found = cpu_xml.read_cpu(short, expanded, models)
     if accelerator is Accelerator.KVM:
         return cpu_xml.of_processor(found, capabilities)
     return found

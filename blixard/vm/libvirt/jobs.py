@@ -1,4 +1,4 @@
-"""Who reads a domain's disks, clone or checkpoint, and the undoing of what a reader has left."""
+"""Coordinates the readers of a domain's disks (clones, checkpoints) and cleans up after them."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _log = logging.getLogger(__name__)
 
 
 class Jobs:
-    """Lets one backup job run at a domain, and leaves no guest frozen.
+    """Allows one backup job per domain, and ensures that no guest stays frozen.
 
-    `directory` is where this process finds libvirtd's ``/var/lib/libvirt``.
+    `directory` is the path of libvirtd's ``/var/lib/libvirt`` in this process.
     """
 
     def __init__(
@@ -42,12 +42,12 @@ class Jobs:
         self._closed = False
 
     def open(self) -> None:
-        """Undo what an earlier daemon has left."""
+        """Start cleaning up after a previous daemon."""
         self._closed = False
         self.settle_soon()
 
     async def close(self) -> None:
-        """End the readings, and leave the rest to the next daemon."""
+        """End all read sessions, and leave any remaining cleanup to the next daemon."""
         self._closed = True
         if self._settling is not None:
             self._settling.cancel()
@@ -55,22 +55,22 @@ class Jobs:
         await self.turns.end_all("the daemon ends")
 
     async def prepare(self, uuid: str, turn: Turn) -> None:
-        """Before a job begins, in the domain's serial work. It is undone when the turn ends."""
+        """Prepare for a job and register its cleanup on `turn`. Needs the domain's serial lock."""
         await self.settle(uuid)
         self._wanted.add(uuid)
         turn.undo.push_async_callback(self._undo, uuid)
 
     async def make_way(self, uuid: str, why: str) -> None:
-        """Leave no reading and no job at a domain. In its serial work, so that none begins."""
+        """End the domain's read session and job. Needs its serial lock, so that none starts."""
         await self.turns.end(uuid, why)
         await self.settle(uuid)
 
     async def settle(self, uuid: str) -> bool:
-        """Whether the guest is thawed; a job that nobody waits for is ended."""
+        """Thaw the guest and end any abandoned job. Return whether the guest is thawed."""
         return await self._undoing.run(uuid, self._settle(uuid), cut=True)
 
     def settle_soon(self) -> None:
-        """Undo, in the background, what a daemon or a libvirtd that ended has left at guests."""
+        """Start cleaning up the freezes and jobs left by a daemon or libvirtd that exited."""
         self._again = True
         if not self._closed and (self._settling is None or self._settling.done()):
             self._settling = spawn(self._settle_all(), name="thaw", on_failure=_defect)
@@ -101,8 +101,10 @@ class Jobs:
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     _log.warning("cannot look for frozen guests: %s", error)
-                continue  # this is called again when libvirtd is back
-            in_turn = (self._serial.run(one, self._try_to_settle(one), cut=True) for one in uuids)
+                continue  # this runs again after libvirtd reconnects
+            in_turn = (
+                self._serial.run(uuid, self._try_to_settle(uuid), cut=True) for uuid in uuids
+            )
             if not all(await asyncio.gather(*in_turn)):
                 self._again = True
                 await asyncio.sleep(SETTLE_AGAIN_SECONDS)

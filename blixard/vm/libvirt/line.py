@@ -1,4 +1,4 @@
-"""One open connection to libvirtd, closed when nobody is in a call on it any more."""
+"""Wraps a libvirt connection so that it closes only after its running calls have finished."""
 
 from __future__ import annotations
 
@@ -19,13 +19,14 @@ _log = logging.getLogger(__name__)
 
 
 class Line:
-    """An open virConnect and the ids of its event callbacks. Every method blocks.
+    """An open virConnect and the IDs of its event callbacks. Every method blocks.
 
-    virConnectClose frees what calls of other threads still work with: libvirt leaves it to its
-    callers to wait for them. A dead connection is given up while such calls are about to fail.
+    virConnectClose frees memory that calls in other threads still use, and libvirt leaves the
+    waiting to its caller. This matters when a dead connection is closed while calls on it are about
+    to fail.
 
-    :param lost: called where a call finds the connection dead. libvirt's own word of it is not
-        enough: with several calls under way when a libvirtd stops answering, it may never come.
+    :param lost: called when a call finds the connection dead. libvirt's close callback is not
+        enough: it may never fire if several calls are running when libvirtd stops responding.
     """
 
     def __init__(
@@ -39,7 +40,7 @@ class Line:
         self._leaving = False
 
     def call(self, function: Callable[[Any], T]) -> T:
-        """What `function(virConnect)` returns. Raises UNAVAILABLE once it was hung up."""
+        """Return `function(virConnect)`. Raises UNAVAILABLE after `hang_up`."""
         with self._lock:
             if self._leaving:
                 raise BlixardError(
@@ -51,7 +52,7 @@ class Line:
         try:
             return function(self._connect)
         except libvirt.libvirtError:
-            if not self._connect.isAlive():  # it looks at the socket, and asks nobody
+            if not self._connect.isAlive():  # a local check that makes no RPC
                 self._lost()
             raise
         finally:
@@ -62,7 +63,7 @@ class Line:
                 self._close()
 
     def hang_up(self) -> None:
-        """Take no more calls, and close when those under way have ended."""
+        """Reject new calls, and close the connection when the running calls have finished."""
         with self._lock:
             first, self._leaving = not self._leaving, True
             last = first and self._may_close()
@@ -73,13 +74,13 @@ class Line:
         return self._leaving and self._calls == 0
 
     def _close(self) -> None:
-        """A dead connection refuses the farewell, which changes nothing."""
-        for farewell in (
+        """Deregister the callbacks and close. Errors from a dead connection are ignored."""
+        for cleanup in (
             *(partial(self._connect.domainEventDeregisterAny, id_) for id_ in self._callback_ids),
             self._connect.unregisterCloseCallback,
             self._connect.close,
         ):
             try:
-                farewell()
+                cleanup()
             except libvirt.libvirtError as error:
                 _log.debug("while disconnecting from libvirt: %s", error)

@@ -1,4 +1,4 @@
-"""Bringing a running guest to its definition. Every function blocks and may raise libvirtError."""
+"""Hot-plugs changes into a running guest. Every function blocks and may raise libvirtError."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from blixard.vm.network_table import NetworkTable
 def update(
     connect: Any, /, *, domain: Domain, owner: str, networks: NetworkTable, cache: Cache
 ) -> None:
-    """Change what a running guest can change, then note in it the revision it has.
+    """Apply all hot-pluggable changes, then record the new revision in the live mark.
 
-    What it holds on to keeps nothing else from changing. The note comes last: after a crash on
-    the way, everything is looked at again.
+    A device that the guest does not release does not block the other changes. The revision is
+    recorded last, so that after a crash all changes are checked again.
     """
     running = our_domain(connect, domain.uuid, owner)
     if not running.isActive():
@@ -59,10 +59,10 @@ def update(
 
 
 def each(*steps: Callable[[], None]) -> None:
-    """Take every step, whatever becomes of the others.
+    """Run every step, even if other steps fail.
 
-    :raises BlixardError: what was wrong with one; of several all their messages, with the code
-        of one that may pass by itself, if there is one.
+    :raises BlixardError: the error of a single failed step. For several, an error with all their
+        messages, and the code UNAVAILABLE if any step had that code.
     """
     failed: list[BlixardError] = []
     for step in steps:

@@ -1,7 +1,7 @@
-"""Finding domains, and telling ours from others: ours bear our mark with the ``owner`` given.
+"""Finds domains and identifies the managed ones, whose mark has the given ``owner``.
 
-Every function blocks and may raise libvirtError; ``connect`` is a ``virConnect``. No guest is
-waited for, unless a function says so.
+Every function blocks and may raise libvirtError; ``connect`` is a ``virConnect``. Functions do not
+wait for a guest unless their docstring says so.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from blixard.vm.libvirt.mark import Mark
 
 
 class Found(NamedTuple):
-    """A virDomain and our mark at it; None if it is not ours."""
+    """A virDomain and its mark. The mark is None if the domain is not managed."""
 
     domain: Any
     mark: Mark | None
 
     @property
     def unmarked_disk(self) -> str:
-        """The root disk of a definition that has no mark, whoever's it is; else ''."""
+        """The root disk's path if the definition has no mark of any owner; otherwise ''."""
         return unmarked_disk(definition_xml(self.domain)) if self.mark is None else ""
 
 
@@ -41,7 +41,7 @@ def _find(lookup: Any, key: str) -> Any:
 
 
 def look_up(connect: Any, uuid: str, owner: str) -> Found | None:
-    """The domain and its mark; None if there is none, or no longer."""
+    """Return the domain and its mark; None if the domain does not exist."""
     domain = _find(connect.lookupByUUIDString, uuid)
     if domain is None:
         return None
@@ -55,24 +55,24 @@ def look_up(connect: Any, uuid: str, owner: str) -> Found | None:
 
 
 def uuids(connect: Any, /) -> tuple[str, ...]:
-    """Of all domains, whoever's they are."""
+    """Return the sorted UUIDs of all domains, managed or not."""
     return tuple(sorted(domain.UUIDString() for domain in connect.listAllDomains()))
 
 
 def is_ours(connect: Any, /, *, uuid: str, owner: str) -> bool:
-    """Whether a domain with our mark has this uuid."""
+    """Return whether a managed domain has this uuid."""
     found = look_up(connect, uuid, owner)
     return found is not None and found.mark is not None
 
 
 def is_held_up(connect: Any, /, *, uuid: str, owner: str) -> bool:
-    """Whether the QEMU of a domain of ours keeps libvirt waiting; False for one that is gone."""
+    """Return whether libvirt is waiting for the domain's QEMU; False if the domain is gone."""
     found = look_up(connect, uuid, owner)
     return found is not None and definitions.is_held_up(found.domain)
 
 
 def our_domain(connect: Any, uuid: str, owner: str) -> Any:
-    """The virDomain with this uuid; raises NOT_FOUND for one that is not ours."""
+    """Return the virDomain with this uuid. Raises NOT_FOUND unless it is managed."""
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
         raise _unknown(uuid)
@@ -80,9 +80,9 @@ def our_domain(connect: Any, uuid: str, owner: str) -> Any:
 
 
 def definition_of(domain: Any) -> Definition:
-    """What is read from the persistent definition of a domain of ours. May wait for its guest."""
+    """Parse the persistent definition of a managed domain. May wait for the guest."""
     definition = read_definition(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
-    if definition is None:  # somebody took the mark out just now
+    if definition is None:  # the mark was just removed externally
         raise _unknown(domain.UUIDString())
     return definition
 
@@ -92,16 +92,16 @@ def _unknown(uuid: str) -> BlixardError:
 
 
 def check_identity(connect: Any, /, *, domain: Domain, owner: str) -> str:
-    """The name to define ``domain`` with: that of the domain that is there, or its own.
+    """Return the name to define ``domain`` with: its existing name in libvirt, if it has one.
 
-    Raises ALREADY_EXISTS if its name or uuid is another domain's, FAILED_PRECONDITION if it
-    would change its directory.
+    Raises ALREADY_EXISTS if another domain has its name or uuid, and FAILED_PRECONDITION if its
+    directory would change.
     """
     present = look_up(connect, domain.uuid, owner)
     if present is None:
         check_name_free(connect, domain.uuid, domain.name)
         return domain.name
-    # Nobody else has that file: somebody took our mark out, and it is set again.
+    # An unmarked domain that uses this root disk lost its mark externally, and is marked again.
     if present.mark is None and present.unmarked_disk != domain.overlay.path:
         raise BlixardError(
             Code.ALREADY_EXISTS,
@@ -115,7 +115,7 @@ def check_identity(connect: Any, /, *, domain: Domain, owner: str) -> str:
 
 
 def check_name_free(connect: Any, uuid: str, name: str) -> None:
-    """Raises ALREADY_EXISTS if a domain with another uuid has the name, whoever's it is."""
+    """Raise ALREADY_EXISTS if any domain with another uuid has the name."""
     namesake = _find(connect.lookupByName, name)
     if namesake is not None and namesake.UUIDString() != uuid:
         raise BlixardError(

@@ -1,7 +1,7 @@
-"""The machine's own parts of the domain XML: CPUs, memory, firmware and screen. Pure.
+"""Writes vCPUs, memory, firmware and the display in domain XML. No I/O.
 
-Source: https://libvirt.org/formatdomain.html. What a domain does not ask for is not written, so
-that definitions of older versions stay as they are.
+Source: https://libvirt.org/formatdomain.html. Options that a domain does not use are omitted, so
+that definitions from older versions stay unchanged.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from blixard.vm.check import nvram_path
 
 
 def add_memory(root: Element, domain: Domain) -> None:
-    """What the guest has, and as much as it can come to have: the balloon holds the rest."""
+    """Add the current and maximum memory. The balloon holds the difference."""
     _add_text(root, "memory", domain.max_memory_mib or domain.memory_mib, unit="MiB")
     if domain.max_memory_mib:
         _add_text(root, "currentMemory", domain.memory_mib, unit="MiB")
 
 
 def add_vcpus(root: Element, domain: Domain) -> None:
-    """What the guest has, and the sockets in which more can be plugged."""
+    """Add the current vCPU count and the maximum for hot-plug."""
     vcpu = _add_text(root, "vcpu", domain.max_vcpus or domain.vcpus, placement="static")
     if domain.max_vcpus:
         vcpu.set("current", str(domain.vcpus))
 
 
 def add_disk_queues(devices: Element, domain: Domain) -> None:
-    """Say how many queues each virtio disk has, where CPUs can be added to the running guest.
+    """Fix the queue count of each virtio disk if vCPUs can be hot-plugged.
 
-    QEMU takes the number of CPUs at the start otherwise, and one that loads the memory of a guest
-    that was given more CPUs since starts with more: the disks would not fit what was saved.
+    QEMU defaults to the vCPU count at start. A QEMU that loads the memory of a guest with
+    hot-plugged vCPUs would start with more queues, which would not match the saved state.
     """
     if not domain.max_vcpus:
         return
@@ -42,10 +42,10 @@ def add_disk_queues(devices: Element, domain: Domain) -> None:
 
 
 def pin_added_vcpus(domain: Element) -> bool:
-    """Have the CPUs that a running guest was given be there from the start; whether any was.
+    """Mark hot-plugged vCPUs as present from the start. Return whether there were any.
 
-    libvirt adds those to a QEMU that runs, and one that loads a snapshot needs them before it
-    does: it ends with "Unknown savevm section or instance 'cpu_common'".
+    libvirt adds hot-pluggable vCPUs after QEMU has started, but QEMU needs them before it loads a
+    snapshot. It otherwise exits with "Unknown savevm section or instance 'cpu_common'".
     """
     added = domain.findall("vcpus/vcpu[@enabled='yes'][@hotpluggable='yes']")
     for vcpu in added:
@@ -54,10 +54,10 @@ def pin_added_vcpus(domain: Element) -> bool:
 
 
 def add_firmware(system: Element, domain: Domain) -> None:
-    """UEFI as libvirt finds it on the host. Its variables lie with the domain's other files.
+    """Add UEFI firmware that libvirt selects, with the variables in the domain's directory.
 
-    Secure boot is ruled out unless it is asked for: an image whose loader nobody has signed must
-    boot, and libvirt would prefer firmware with keys.
+    Secure boot is explicitly disabled unless requested. libvirt would prefer firmware with enrolled
+    keys, which cannot boot an image with an unsigned loader.
     """
     if domain.firmware is Firmware.BIOS:
         return
@@ -71,15 +71,15 @@ def add_firmware(system: Element, domain: Domain) -> None:
 
 
 def add_usb(devices: Element, domain: Domain) -> None:
-    """A controller for the pointer that comes with a screen; a guest without one has no USB."""
+    """Add a USB controller for the display's tablet, or disable USB without a display."""
     none = domain.graphics is Graphics.NONE
     SubElement(devices, "controller", type="usb", model="none" if none else "qemu-xhci")
 
 
 def add_screen(devices: Element, domain: Domain) -> None:
-    """A plain VGA card and a tablet, which every guest can drive, or no card at all.
+    """Add a standard VGA card and a tablet, which every guest supports, or disable video.
 
-    The display listens nowhere: it takes the descriptors that virDomainOpenGraphicsFD hands it.
+    The VNC server has no listening socket. Viewers connect through virDomainOpenGraphicsFD.
     """
     none = domain.graphics is Graphics.NONE
     if not none:
@@ -91,7 +91,7 @@ def add_screen(devices: Element, domain: Domain) -> None:
 
 
 def add_balloon(devices: Element, domain: Domain) -> None:
-    """The balloon. A guest that runs out of memory takes back from it before it kills programs."""
+    """Add the balloon. With autodeflate, a guest reclaims memory before it kills processes."""
     balloon = SubElement(devices, "memballoon", model="virtio")
     if domain.max_memory_mib:
         balloon.set("autodeflate", "on")
@@ -104,15 +104,15 @@ def _add_text(parent: Element, tag: str, number: int, **attributes: str) -> Elem
 
 
 def read_sizes(root: Element) -> dict[str, int]:
-    """CPUs and memory of a definition that libvirt returned, by the field of Definition."""
+    """Return the vCPU and memory values of a definition, keyed by Definition's field names."""
     vcpus, memory = root.find("vcpu"), root.find("memory")
-    most_vcpus, most_kib = _number(vcpus), _kib(memory)
+    max_vcpus, max_kib = _number(vcpus), _kib(memory)
     current = None if vcpus is None else vcpus.get("current")
     return {
-        "vcpus": int(current) if current else most_vcpus,
-        "max_vcpus": most_vcpus,
-        "memory_kib": _kib(root.find("currentMemory")) or most_kib,
-        "max_memory_kib": most_kib,
+        "vcpus": int(current) if current else max_vcpus,
+        "max_vcpus": max_vcpus,
+        "memory_kib": _kib(root.find("currentMemory")) or max_kib,
+        "max_memory_kib": max_kib,
     }
 
 
@@ -121,6 +121,6 @@ def _number(element: Element | None) -> int:
 
 
 def _kib(element: Element | None) -> int:
-    """libvirt answers in KiB, whatever unit it was given; what we write is in MiB."""
+    """Return a size in KiB. libvirt always returns KiB, whereas this module writes MiB."""
     in_mib = element is not None and element.get("unit") == "MiB"
     return _number(element) * (1024 if in_mib else 1)

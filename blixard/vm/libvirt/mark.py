@@ -1,4 +1,4 @@
-"""Our mark at a domain, which tells whose it is and what it was made from. Pure."""
+"""Defines the mark: the domain metadata that records a domain's owner and revision. No I/O."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ _ADDRESS = re.compile(r"\b([0-9a-f]{2}(?::[0-9a-f]{2}){5})=([0-9]{1,3}(?:\.[0-9]
 
 
 class Mark(NamedTuple):
-    """What the mark says; ``boot_revision`` is in a running guest's: that of its boot, as is its
-    ``platform``, 0 for none.
+    """The content of a mark.
 
-    ``addresses`` are those that DHCP is to give to its cards, by MAC.
+    In a live mark, ``boot_revision`` and ``platform`` (0 for none) are the values at boot.
+    ``addresses`` are the DHCP reservations of the domain's NICs, by MAC address.
     """
 
     owner: str
@@ -28,21 +28,21 @@ class Mark(NamedTuple):
 
 
 def write_addresses(addresses: Mapping[str, str]) -> dict[str, str]:
-    """The attribute that says which address each MAC has; none where there is nothing to say."""
+    """Return the attribute that lists each MAC's address; no attribute if there are none."""
     pairs = (f"{mac}={address}" for mac, address in sorted(addresses.items()))
     return {"addresses": " ".join(pairs)} if addresses else {}
 
 
 def _read_addresses(text: str) -> dict[str, str]:
-    """As `write_addresses` wrote it; what somebody else has put there is left out."""
+    """Parse the output of `write_addresses`, ignoring malformed entries."""
     return dict(found) if (found := _ADDRESS.findall(text)) else {}
 
 
 def read_mark(attributes: Mapping[str, str]) -> Mark:
-    """The mark with these attributes.
+    """Parse a mark from its attributes.
 
-    A revision that is not a number reads as 0, older than any: somebody edited the mark, and the
-    next define() repairs it.
+    A non-numeric revision means that the mark was edited externally. It is read as 0, which is
+    older than any revision, so the next define() repairs the mark.
     """
     revision = number(attributes.get("revision", ""))
     return Mark(
@@ -56,5 +56,5 @@ def read_mark(attributes: Mapping[str, str]) -> Mark:
 
 
 def number(text: str) -> int:
-    """The number that a text is; 0 for any other."""
+    """Parse a non-negative integer; return 0 for any other text."""
     return int(text) if _NUMBER.fullmatch(text) else 0

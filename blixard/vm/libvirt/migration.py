@@ -1,5 +1,7 @@
-"""What is asked of libvirt to move a running guest. Every function blocks and may raise
-libvirtError; each takes a ``virConnect`` first. Why so: docs/decisions/052-how-a-vm-moves.md.
+"""Makes the libvirt calls for a live migration.
+
+Functions that take a ``virConnect`` block and may raise libvirtError. For the design, see
+docs/decisions/052-how-a-vm-moves.md.
 """
 
 from __future__ import annotations
@@ -29,10 +31,10 @@ T = TypeVar("T")
 FLAGS = (
     libvirt.VIR_MIGRATE_LIVE
     | libvirt.VIR_MIGRATE_PEER2PEER
-    | libvirt.VIR_MIGRATE_NON_SHARED_INC  # the overlay moves, the image below it is there
+    | libvirt.VIR_MIGRATE_NON_SHARED_INC  # copy only the overlay; the target has the base image
     # Guest writes go to both hosts, so no disk backlog is left to send during the downtime.
     | libvirt.VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES
-    | libvirt.VIR_MIGRATE_PAUSED  # the target lets it go on once it may run there, not before
+    | libvirt.VIR_MIGRATE_PAUSED  # the target resumes the guest only once it has the run permit
     | libvirt.VIR_MIGRATE_PERSIST_DEST
     | libvirt.VIR_MIGRATE_UNDEFINE_SOURCE
     | libvirt.VIR_MIGRATE_ABORT_ON_ERROR
@@ -42,7 +44,7 @@ FLAGS = (
 _HALTED = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
 _GONE = (libvirt.VIR_DOMAIN_SHUTOFF, libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED)
 _STUCK = "paused due to previous migration"
-"""QEMU's word for a guest that somebody had paused before a move that failed."""
+"""QEMU's error text for a guest that was already paused before a migration that failed."""
 _SECURE = libvirt.VIR_DOMAIN_XML_SECURE
 
 
@@ -56,7 +58,7 @@ def migrate(
     berth: Berth,
     sockets: Sockets,
 ) -> None:
-    """Move a guest, and return when it is gone here and paused there.."""
+    """Migrate a guest. Return when it is gone from this host and paused on the target."""
     domain = our_domain(connect, uuid, owner)
     live = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE)
     persistent = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
@@ -74,7 +76,7 @@ def migrate(
     except libvirt.libvirtError as error:
         if _STUCK not in str(error):
             raise
-        # Nothing but going on brings QEMU out of that, if only for a moment.
+        # Only resuming the guest, however briefly, clears this state in QEMU.
         domain.resume()
         domain.suspend()
         raise BlixardError(
@@ -85,7 +87,7 @@ def migrate(
 
 
 def change_limits(connect: Any, /, *, uuid: str, limits: Limits) -> None:
-    """Change them for a guest under way; nothing to do where it is gone."""
+    """Change the limits of a running migration. Do nothing if the guest has left."""
     _unless_gone(lambda: migration_limits.apply(connect.lookupByUUIDString(uuid), limits))
 
 
@@ -95,7 +97,7 @@ def share_disk_rate(connect: Any, /, *, uuid: str, mib_per_second: int) -> None:
 
 
 class Look(NamedTuple):
-    """A guest under way: libvirt's figures, its memory, and whether it stands still already."""
+    """A migration's statistics, the guest's memory size, and whether it is switching over."""
 
     figures: Figures
     memory_bytes: int
@@ -103,7 +105,7 @@ class Look(NamedTuple):
 
 
 def look(connect: Any, /, *, uuid: str) -> Look | None:
-    """How far a guest is; None where it is gone, or nothing is under way."""
+    """Return the migration's status; None if the guest is gone or libvirt rejects the query."""
 
     def ask() -> Look:
         domain = connect.lookupByUUIDString(uuid)
@@ -114,15 +116,15 @@ def look(connect: Any, /, *, uuid: str) -> Look | None:
 
 
 def abort(connect: Any, /, *, uuid: str) -> bool:
-    """Keep a guest here; False where it is too late, or nothing is under way."""
+    """Abort the migration. Return False if it is too late or none is running."""
     return _unless_gone(lambda: connect.lookupByUUIDString(uuid).abortJob()) is not None
 
 
 def recall(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
-    """Whether a guest is here; None while libvirt still works on it.
+    """Return whether the guest is still on this host; None while libvirt is still working.
 
-    It resumes by itself what it did not get away, in most cases. Where its own end was in the way,
-    the guest stands here as if it were still moving.
+    libvirt normally resumes the guest after a failed migration. If libvirtd itself exited, the
+    guest stays paused as if it were still migrating, and is resumed here.
     """
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
@@ -130,41 +132,41 @@ def recall(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
     domain = found.domain
     try:
         if why := why_unresponsive(domain):
-            # libvirt gives a guest up only after it has seen the guest pause, and has heard from
-            # the target, which it cannot reach any more.
+            # libvirt gives up a guest only after the guest has paused and the target has confirmed,
+            # and the target is no longer reachable.
             if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING:
                 return True
             raise unresponsive(why)
-        if is_held_up(domain):  # the question for its job would wait for the monitor
+        if is_held_up(domain):  # a job query would wait for the monitor
             return None
         if domain.isActive() and _is_leaving(domain):
             domain.abortJob()
             return None
         state, reason = domain.state()
-        if (state, reason) == _GONE:  # it was not undefined any more
+        if (state, reason) == _GONE:  # the migration finished, but the undefine did not
             domain.undefineFlags(UNDEFINE_ALONE)
             return False
         if _is_halted(domain):
             domain.resume()
     except libvirt.libvirtError as error:
         if is_no_domain(error) or is_wrong_state(error):
-            return None  # it changes while we look
+            return None  # the state changed during these calls
         raise
     return True
 
 
 def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> bool:
-    """Whether a guest is complete here and does not run. libvirt defines it last.
+    """Return whether an incoming guest is complete and not running. libvirt persists it last.
 
-    With `persist`, a complete guest gets all that it needs to boot here, should its process end.
+    With `persist`, also save everything that the guest needs to boot here if its process exits.
     """
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
         return False
     state, reason = found.domain.state()
-    comes = state == libvirt.VIR_DOMAIN_PAUSED and reason in ARRIVING
-    runs = domain_state(state, reason)[0] is DomainState.RUNNING
-    if comes or runs or not found.domain.isPersistent():
+    incoming = state == libvirt.VIR_DOMAIN_PAUSED and reason in ARRIVING
+    running = domain_state(state, reason)[0] is DomainState.RUNNING
+    if incoming or running or not found.domain.isPersistent():
         return False
     if persist and state == libvirt.VIR_DOMAIN_PAUSED:
         write_variables(found.domain)
@@ -172,7 +174,7 @@ def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> boo
 
 
 def why_not_live(connect: Any, /, *, uuid: str, owner: str) -> str:
-    """Why a guest cannot move while it runs; '' where it can, or is off."""
+    """Return why a guest cannot be live-migrated; '' if it can or if it is off."""
     domain = our_domain(connect, uuid, owner)
     if not domain.isActive():
         return ""
@@ -182,21 +184,21 @@ def why_not_live(connect: Any, /, *, uuid: str, owner: str) -> str:
 
 
 def check_free(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """Raises FAILED_PRECONDITION where the guest runs here."""
+    """Raise FAILED_PRECONDITION if the guest is running on this host."""
     found = look_up(connect, uuid, owner)
     if found is not None and domain_state(*found.domain.state())[0] is DomainState.RUNNING:
         raise runs_here(uuid)
 
 
 def console_log(connect: Any, /, *, uuid: str, owner: str) -> str:
-    """Where what a domain prints is kept."""
+    """Return the path of the domain's console log; '' if it has none."""
     root = parsed(our_domain(connect, uuid, owner).XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     log = root.find("devices/serial/log")
     return "" if log is None else log.get("file", "")
 
 
 def process_owner(connect: Any, /) -> tuple[int, int]:
-    """The user and group that libvirt runs guests as."""
+    """Return the uid and gid under which libvirt runs guests."""
     root = parsed(connect.getCapabilities())
     for model in root.iterfind("host/secmodel"):
         if model.findtext("model") == "dac":
@@ -206,7 +208,7 @@ def process_owner(connect: Any, /) -> tuple[int, int]:
 
 
 def _is_leaving(domain: Any) -> bool:
-    """Whether a job moves it, or waits for the target."""
+    """Return whether the domain has an outgoing migration job."""
     stats = domain.jobStats()
     moving = libvirt.VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT
     return bool(stats["type"] != libvirt.VIR_DOMAIN_JOB_NONE and stats.get("operation") == moving)
@@ -217,7 +219,7 @@ def _is_halted(domain: Any) -> bool:
 
 
 def _unless_gone(ask: Callable[[], T]) -> T | None:
-    """The answer; None for a guest that has just gone, or has nothing under way."""
+    """Return the result of `ask`; None if the guest has just left or has no job."""
     try:
         return ask()
     except libvirt.libvirtError as error:

@@ -1,4 +1,4 @@
-"""The libvirt backend's part that moves running guests. See blixard.vm.migrating."""
+"""Implements blixard.vm.migrating for the libvirt backend."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ from blixard.vm.storage import prepared_storage, remove_storage
 from blixard.vm.volume_files import create_volume, remove_volume
 
 RECALL_SECONDS = 120.0
-"""libvirt ends a migration whose other end is gone well before."""
+"""libvirt ends a migration with a lost peer well within this time."""
 _LOOK_SECONDS = 0.2
 
 
 class MigrationCalls(OfflineCalls):
-    """A base of LibvirtBackend, which sets the attributes."""
+    """A mixin of LibvirtBackend, which sets the attributes."""
 
     _connection: Connection
     _guests: Apart
@@ -112,23 +112,23 @@ class MigrationCalls(OfflineCalls):
 
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         check_uuid(uuid)
-        look = partial(migration.has_arrived, uuid=uuid, owner=self._owner, persist=persist)
+        query = partial(migration.has_arrived, uuid=uuid, owner=self._owner, persist=persist)
         if (reception := self._receptions.get(uuid)) is not None and not reception.whole:
             return False
-        return await self._guests.call(f"look for domain {uuid}", look)
+        return await self._guests.call(f"look for domain {uuid}", query)
 
     async def why_not_live(self, uuid: str) -> str:
-        look = partial(migration.why_not_live, uuid=check_uuid(uuid), owner=self._owner)
+        query = partial(migration.why_not_live, uuid=check_uuid(uuid), owner=self._owner)
         await self._check_responsive(uuid)
-        return await self._guests.call(f"look at domain {uuid}", look)
+        return await self._guests.call(f"look at domain {uuid}", query)
 
     async def _check_responsive(self, uuid: str) -> None:
         if why := await self._why_unresponsive(uuid):
             raise unresponsive(why)
 
     async def _why_unresponsive(self, uuid: str) -> str:
-        look = partial(hung.check, uuid=uuid, owner=self._owner)
-        return await self._connection.call(f"look at the process of domain {uuid}", look)
+        query = partial(hung.check, uuid=uuid, owner=self._owner)
+        return await self._connection.call(f"look at the process of domain {uuid}", query)
 
     async def _send_guest(
         self,
@@ -171,11 +171,11 @@ class MigrationCalls(OfflineCalls):
             del self._departures[uuid]
 
     async def _recall(self, uuid: str) -> bool:
-        look = partial(migration.recall, uuid=uuid, owner=self._owner)
+        recall = partial(migration.recall, uuid=uuid, owner=self._owner)
         try:
             async with asyncio.timeout(RECALL_SECONDS):
                 while True:
-                    here = await self._guests.call(f"recall domain {uuid}", look)
+                    here = await self._guests.call(f"recall domain {uuid}", recall)
                     if here is not None:
                         return here
                     await asyncio.sleep(_LOOK_SECONDS)
@@ -217,7 +217,7 @@ class MigrationCalls(OfflineCalls):
             cdrom_path="" if domain.cdrom is None else domain.cdrom.path,
             drivers_path="" if domain.drivers is None else domain.drivers.path,
             volumes={disk.name: disk.path for disk in domain.disks},
-            cards={mac: (one.kind, one.source) for mac, one in cards.items()},
+            cards={mac: (nic_card.kind, nic_card.source) for mac, nic_card in cards.items()},
             owner=self._owner,
             direct_io=await asyncio.to_thread(_direct_io, domain),
             live=live,
@@ -225,7 +225,7 @@ class MigrationCalls(OfflineCalls):
         await self._make_way(domain.uuid, sockets)
         self._ours.add(domain.uuid)
         if live:
-            self._clocks.stands_still(domain.uuid)  # it will have missed some time
+            self._clocks.stands_still(domain.uuid)  # its clock will lag after the downtime
             await self._make_disks(domain, volume_bytes)
             self._expect_history(domain, sockets)
         else:
@@ -233,7 +233,7 @@ class MigrationCalls(OfflineCalls):
         return berth
 
     async def _make_disks(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
-        """New ones, which are filled from the source's."""
+        """Create empty disks for the migration to fill."""
         async with prepared_storage(domain, ensure_overlay):
             for disk in domain.disks:
                 await asyncio.to_thread(remove_volume, Path(disk.path))
@@ -245,18 +245,18 @@ class MigrationCalls(OfflineCalls):
         await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
 
     async def _close_way(self, uuid: str) -> None:
-        """Nothing of it comes any more."""
+        """Stop receiving for the domain and remove its migration sockets."""
         await self._expect_no_more(uuid)
         if (sockets := self._ways.pop(uuid, None)) is not None:
             await asyncio.to_thread(migration_sockets.remove, sockets)
 
 
 async def _nothing_more() -> None:
-    """The guest itself follows."""
+    """Do nothing after the read-only volumes are sent, because the live migration follows."""
 
 
 def _direct_io(domain: Domain) -> bool:
-    """Whether the disks will allow it, which are not there yet, and the image that is."""
+    """Return whether O_DIRECT works for the base image and the future disks' directories."""
     places = {Path(domain.directory).parent, *(Path(disk.path).parent for disk in domain.disks)}
     with ExitStack() as probes:
         files = [Path(domain.overlay.base_path)]

@@ -1,6 +1,7 @@
 """Applies the rate and downtime limits of a live migration to QEMU.
 
-`progress.Patience` computes the limits. Every function blocks and may raise libvirtError.
+`blixard.vm.libvirt.progress.Patience` computes the limits. Every function blocks and may raise
+libvirtError.
 """
 
 from __future__ import annotations

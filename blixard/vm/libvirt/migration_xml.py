@@ -1,8 +1,8 @@
-"""A guest's definition as the host that it moves to needs it. Pure.
+"""Rewrites a guest's definition for the target of a migration. No I/O.
 
-libvirt has the target start a process that matches the source's, device for device, so that what
-the guest sees stays as it is: only what names a place on the host is another. Whatever has no
-place there keeps the guest here, since it would be left behind without a word.
+The target's QEMU must match the source's device for device, so only host-specific paths and
+networks change. A resource without an equivalent on the target blocks the migration, because it
+would otherwise be lost silently.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ _LOGS = ("devices/serial/log", "devices/console/log")
 
 
 def at_berth(xml: str, berth: Berth) -> str:
-    """The definition, live or persistent, with the berth's places in it. The name stays: libvirt
-    gives a running guest another one itself.
+    """Return a live or persistent definition with the target's paths and networks.
 
-    Raises FAILED_PRECONDITION, naming it, for what has no place there.
+    The name is unchanged, because libvirt renames a migrating guest itself. Raises
+    FAILED_PRECONDITION, naming the resource, if the target has no equivalent.
     """
-    root = fromstring(xml)  # noqa: S314 - libvirtd's own answer, and libvirtd is root here
+    root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd, which runs as root
     _move(root, berth)
     return tostring(root, encoding="unicode")
 
 
 def snapshot_at_berth(xml: str, berth: Berth) -> str:
-    """A snapshot with the berth's places in the definitions that it holds.
+    """Return a snapshot's XML with the target's paths and networks in its definitions.
 
-    What the domain had then and has no more keeps its place: a revert says what is missing.
+    Devices that the domain no longer has keep their old values. A revert then reports them missing.
     """
     root = fromstring(xml)  # noqa: S314 - as above
     for domain in (domain for tag in ("domain", "inactiveDomain") for domain in root.iterfind(tag)):
@@ -49,8 +49,9 @@ def snapshot_at_berth(xml: str, berth: Berth) -> str:
 
 
 def _leave_out_implied(domain: Element) -> None:
-    """Newer libvirts write down the watchdog that the machine has by itself, and older ones know no
-    such model. Of a guest that moves live they leave it out themselves.
+    """Remove the machine's built-in watchdog, which newer libvirt records and older rejects.
+
+    libvirt does the same automatically for a live migration.
     """
     devices = domain.find("devices")
     assert devices is not None, "every domain has some"
@@ -93,13 +94,13 @@ _OF_THE_HOST = {
 
 
 def what_stays(xml: str) -> str:
-    """What of a running guest no other host can have, in words; '' where it can move."""
+    """Return why a running guest is tied to this host; '' if it can be migrated."""
     root = fromstring(xml)  # noqa: S314 - as above
     for device in root.iterfind("devices/*"):
         if device.tag in _OF_THE_HOST:
             return f"it has {_OF_THE_HOST[device.tag]}"
     if root.find("devices/tpm/backend[@type='passthrough']") is not None:
-        return "it has the TPM of the host"  # the state of an emulated one goes with the memory
+        return "it has the TPM of the host"  # an emulated TPM's state migrates with the memory
     for disk in root.iterfind("devices/disk"):
         if disk.get("type") != "file":
             return f"its disk {target(disk)} is no file"
@@ -107,14 +108,14 @@ def what_stays(xml: str) -> str:
 
 
 class _Files:
-    """From a domain's directory here to the one there."""
+    """Maps paths from a domain's directory on the source to its directory on the target."""
 
     def __init__(self, old: str, new: str) -> None:
         self._old = PurePosixPath(old)
         self._new = PurePosixPath(new)
 
     def moved(self, path: str, what: str) -> str:
-        """Where a file of the domain's directory lies there."""
+        """Return the target's path for a file in the domain's directory."""
         if PurePosixPath(path).parent != self._old:
             raise _stuck(f"{what}, {path}, lies outside its directory {self._old}")
         return str(self._new / PurePosixPath(path).name)
@@ -152,7 +153,7 @@ def _move_base(disk: Element, berth: Berth) -> None:
 
 
 def _move_card(mac: str, element: Element, berth: Berth) -> None:
-    """Its place on the guest's bus stays, and the name of its end on the host is given there."""
+    """Point a NIC at the target's network. Keep its PCI address; the target names the tap."""
     if mac not in berth.cards:
         raise _stuck(f"it still has card {mac}, which it is to have no more")
     kind, source = berth.cards[mac]
@@ -163,7 +164,7 @@ def _move_card(mac: str, element: Element, berth: Berth) -> None:
         for part in element.findall(tag):
             element.remove(part)
     if source:
-        element.insert(1, Element("source", {kind: source}))  # after its MAC, as it is written
+        element.insert(1, Element("source", {kind: source}))  # after the MAC, as in generated XML
 
 
 def _stuck(why: str) -> BlixardError:

@@ -1,4 +1,4 @@
-"""Names of domains, and disks to copy. Every function blocks and may raise libvirtError."""
+"""Renames domains and finds disks to copy. Every function blocks and may raise libvirtError."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from blixard.vm.libvirt.saved import is_saved
 
 
 def rename(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
-    """Give a domain that is off another name; libvirt does not rename one that is on.
+    """Rename a stopped domain. libvirt cannot rename an active domain.
 
-    Raises ALREADY_EXISTS if another domain has the name, ours or not.
+    Raises ALREADY_EXISTS if any other domain has the name.
     """
     domain = our_domain(connect, uuid, owner)
     if domain.isActive() or domain.name() == name:
@@ -24,13 +24,13 @@ def rename(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
     try:
         domain.rename(name)
     except libvirt.libvirtError as error:
-        # Started by somebody else since we looked.
+        # Ignore the error if another client has started the domain since the check above.
         if not (is_wrong_state(error) and domain.isActive()):
             raise
 
 
 def disk_to_copy(connect: Any, /, *, uuid: str, owner: str) -> str:
-    """The path of the root disk of a domain that is off; raises FAILED_PRECONDITION otherwise."""
+    """Return the root disk's path. Raises FAILED_PRECONDITION unless off and not saved."""
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
         raise not_to_copy(uuid, "is not there")

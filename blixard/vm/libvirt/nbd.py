@@ -1,7 +1,7 @@
-"""A client of QEMU's NBD servers, on a Unix socket.
+"""Implements a client for QEMU's NBD servers on a Unix socket.
 
-Two threads carry each connection, one for either direction: the kernel then copies a block once,
-into the ``bytes`` that its reader gets, and the event loop hears of it once.
+Each connection has one thread per direction. The kernel then copies a block once, directly into the
+``bytes`` that the caller receives, and the event loop wakes once per reply.
 
 Source: https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md
 """
@@ -49,12 +49,12 @@ _BUFFER_BYTES = 4 << 20
 
 
 def dirty_in(bitmap: str) -> str:
-    """The context whose lowest flag says what a bitmap has recorded."""
+    """Return the name of the metadata context whose lowest flag marks a bitmap's dirty blocks."""
     return f"qemu:dirty-bitmap:{bitmap}"
 
 
 class Run(NamedTuple):
-    """A part of a disk of which a context says the same throughout."""
+    """A range of a disk that has the same flags throughout in a metadata context."""
 
     offset: int
     length: int
@@ -62,13 +62,13 @@ class Run(NamedTuple):
 
 
 class Nbd:
-    """One export. Several calls may be under way at once; close it at the end.
+    """A connection to one export. Calls may run concurrently. The caller closes it.
 
-    Calls raise CONFLICT once the connection is gone, which `lost` tells too; RESOURCE_EXHAUSTED for
-    a full disk, FAILED_PRECONDITION for any other error of the server's.
+    Calls raise CONFLICT once the connection is lost, which also sets `lost`. They raise
+    RESOURCE_EXHAUSTED for a full disk, and FAILED_PRECONDITION for any other server error.
 
-    :param way: connected, and this object's from now on.
-    :param what: the disk, for messages.
+    :param way: a connected socket, which this object then owns.
+    :param what: the disk's name for messages.
     """
 
     def __init__(self, way: socket.socket, what: str) -> None:
@@ -84,7 +84,7 @@ class Nbd:
         self._closed = False
 
     async def open(self, export: str, context: str = "") -> None:
-        """:param context: what `status` is to tell."""
+        """Perform the handshake. `context` is the metadata context that `status` reports."""
         try:
             shake = partial(_shake_hands, self._way, export, context)
             self.size_bytes = await asyncio.wrap_future(self._receiver.submit(shake))
@@ -93,18 +93,18 @@ class Nbd:
         self._receiver.submit(self._receive)
 
     async def close(self) -> None:
-        """Hang up; what is under way fails. Harmless when repeated."""
+        """Disconnect, failing any pending calls. Idempotent."""
         if self._closed:
             return
         self._closed = True
-        if not self._waiting:  # QEMU logs a client that leaves without a word
+        if not self._waiting:  # QEMU logs clients that leave without NBD_CMD_DISC
             with suppress(OSError):
-                farewell = _REQUEST.pack(_REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0)
-                self._way.send(farewell, socket.MSG_DONTWAIT)
+                disconnect = _REQUEST.pack(_REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0)
+                self._way.send(disconnect, socket.MSG_DONTWAIT)
         with suppress(OSError):
             self._way.shutdown(socket.SHUT_RDWR)
         self._lose("it was closed")
-        # Not before both threads are done with it: another file would get its number.
+        # Close the socket only after both threads are done, since its descriptor may be reused.
         sent = self._sender.submit(lambda: None)
         self._receiver.submit(sent.result)
         self._receiver.submit(self._way.close)
@@ -112,7 +112,7 @@ class Nbd:
         self._receiver.stop()
 
     async def read(self, offset: int, length: int) -> bytes:
-        """In one chunk, for which QEMU does not look for holes first."""
+        """Read a range as a single chunk, which saves QEMU from looking for holes first."""
         if not length:
             return b""
         data = await self._ask(_READ, offset, length, flags=_IN_ONE_CHUNK)
@@ -121,27 +121,27 @@ class Nbd:
         return data
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
-        """Durable after `flush`."""
+        """Write data, which is durable after `flush`."""
         if len(data):
             await self._ask(_WRITE, offset, len(data), data=data)
 
     async def zero(self, offset: int, length: int) -> None:
-        """Durable after `flush`."""
+        """Write zeros, which are durable after `flush`."""
         end = offset + length
         for start in range(offset, end, _SPAN_BYTES_MAX):
             await self._ask(_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
 
     async def flush(self) -> None:
-        """Bring what has been written to stable storage."""
+        """Flush all writes to stable storage."""
         await self._ask(_FLUSH, 0, 0)
 
     async def status(self, offset: int, length: int) -> list[Run]:
-        """What the context says of all of this part."""
+        """Return the metadata context's flags for the entire range."""
         runs, end = [], offset + length
         while offset < end:
-            said = await self._ask(_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX))
+            payload = await self._ask(_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX))
             before = offset
-            for count, flags in _STATUS.iter_unpack(said[4:]):
+            for count, flags in _STATUS.iter_unpack(payload[4:]):
                 if offset < end:
                     runs.append(Run(offset, min(count, end - offset), flags))
                     offset += count
@@ -170,17 +170,17 @@ class Nbd:
             self._tell(self._lose, str(error))
 
     def _receive(self) -> None:
-        open_ones: dict[int, bytes | OSError] = {}
+        unfinished: dict[int, bytes | OSError] = {}
         try:
             while True:
                 handle, done, outcome = _next_reply(self._way)
-                before = open_ones.pop(handle, b"")
+                before = unfinished.pop(handle, b"")
                 if isinstance(before, OSError) or not outcome:
                     outcome = before
                 if done:
                     self._tell(self._answer, handle, outcome)
                 else:
-                    open_ones[handle] = outcome
+                    unfinished[handle] = outcome
         except (OSError, EOFError, struct.error) as error:
             self._tell(self._lose, str(error))
 
@@ -213,35 +213,36 @@ class Nbd:
 
 
 def dial(path: Path) -> socket.socket:
-    """A connection to a socket that somebody listens on; raises OSError."""
-    door = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
-    way = socket.socket(socket.AF_UNIX)
+    """Connect to a Unix socket. Raises OSError."""
+    path_fd = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    connection = socket.socket(socket.AF_UNIX)
     try:
-        way.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
-        way.settimeout(HANDSHAKE_SECONDS)
-        way.connect(f"/proc/self/fd/{door}")  # no link is followed, and no name is too long
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
+        connection.settimeout(HANDSHAKE_SECONDS)
+        # Follows no symlink and avoids the path limit.
+        connection.connect(f"/proc/self/fd/{path_fd}")
     except OSError:
-        way.close()
+        connection.close()
         raise
     finally:
-        os.close(door)
-    return way
+        os.close(path_fd)
+    return connection
 
 
 def _shake_hands(way: socket.socket, export: str, context: str) -> int:
-    """The size of the export."""
+    """Negotiate the export and context, and return the export's size."""
     if _GREETING.unpack(_exactly(way, _GREETING.size))[:2] != (b"NBDMAGIC", b"IHAVEOPT"):
         raise EOFError("it does not speak NBD")
     way.sendall(struct.pack(">I", _FIXED_NEWSTYLE))
     _option(way, _STRUCTURED_REPLY, b"")
     if context:
-        asked = _counted(export) + struct.pack(">I", 1) + _counted(context)
-        if not any(kind == _META_CONTEXT for kind, _ in _option(way, _SET_META_CONTEXT, asked)):
+        request = _counted(export) + struct.pack(">I", 1) + _counted(context)
+        if not any(kind == _META_CONTEXT for kind, _ in _option(way, _SET_META_CONTEXT, request)):
             raise EOFError(f"it does not tell {context}")
-    for kind, said in _option(way, _GO, _counted(export) + b"\0\0"):
-        if kind == _INFO and said[:2] == b"\0\0":
+    for kind, payload in _option(way, _GO, _counted(export) + b"\0\0"):
+        if kind == _INFO and payload[:2] == b"\0\0":
             way.settimeout(None)
-            return int.from_bytes(said[2:10], "big")
+            return int.from_bytes(payload[2:10], "big")
     raise EOFError("it does not tell its size")
 
 
@@ -250,31 +251,35 @@ def _option(way: socket.socket, option: int, data: bytes) -> list[tuple[int, byt
     replies: list[tuple[int, bytes]] = []
     while True:
         _, _, kind, length = _OPTION_REPLY.unpack(_exactly(way, _OPTION_REPLY.size))
-        said = _exactly(way, length)
+        payload = _exactly(way, length)
         if kind & _REFUSED:
-            raise EOFError(said.decode(errors="replace") or f"it refuses option {option}")
+            raise EOFError(payload.decode(errors="replace") or f"it refuses option {option}")
         if kind == _ACK:
             return replies
-        replies.append((kind, said))
+        replies.append((kind, payload))
 
 
 def _next_reply(way: socket.socket) -> tuple[int, bool, bytes | OSError]:
-    """The handle, whether that is the last word to it, and what it says."""
-    magic, word, handle = _REPLY.unpack(_exactly(way, _REPLY.size))
+    """Read a reply. Return its handle, whether it is the final chunk, and its payload or error."""
+    magic, error_or_flags, handle = _REPLY.unpack(_exactly(way, _REPLY.size))
     if magic == _SIMPLE_MAGIC:
-        return handle, True, OSError(word, os.strerror(word)) if word else b""
+        return (
+            handle,
+            True,
+            OSError(error_or_flags, os.strerror(error_or_flags)) if error_or_flags else b"",
+        )
     if magic != _CHUNK_MAGIC:
         raise EOFError("it does not speak NBD")
-    done, kind = bool(word >> 16 & _DONE), word & 0xFFFF
+    done, kind = bool(error_or_flags >> 16 & _DONE), error_or_flags & 0xFFFF
     length = int.from_bytes(_exactly(way, 4), "big")
     if kind == _DATA_CHUNK:
-        _exactly(way, 8)  # its offset, which is the one asked for
+        _exactly(way, 8)  # the offset, which equals the requested offset
         return handle, done, _exactly(way, length - 8)
-    said = _exactly(way, length)
+    payload = _exactly(way, length)
     if kind & _ERROR_CHUNK:
-        number = int.from_bytes(said[:4], "big")
+        number = int.from_bytes(payload[:4], "big")
         return handle, done, OSError(number, os.strerror(number))
-    return handle, done, said if kind == _STATUS_CHUNK else b""
+    return handle, done, payload if kind == _STATUS_CHUNK else b""
 
 
 def _exactly(way: socket.socket, count: int) -> bytes:

@@ -1,7 +1,7 @@
-"""Disks that no guest has, served by qemu-nbd in the sandbox that qemu-img has.
+"""Serves disks that no guest has open through qemu-nbd, in the same sandbox as qemu-img.
 
-Its socket has lost its name before it starts, so nobody but this process reaches it. It ends when
-its last connection does, and with this process.
+The listening socket is unlinked before qemu-nbd starts, so only this process can connect. qemu-nbd
+exits when its last connection closes, and so also when this process exits.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from blixard.vm.serial import uninterrupted
 
 QEMU_NBD = "qemu-nbd"
 
-_SECONDS = 7 * 86_400  # its user decides
+_SECONDS = 7 * 86_400  # only a backstop: the caller controls the lifetime
 _END_SECONDS = 60.0
 _FIRST_FREE_FD = 10
-# qemu-nbd takes a socket only as systemd hands one over: as descriptor 3, with its own process id.
+# qemu-nbd inherits a socket only by socket activation: descriptor 3, and its pid in LISTEN_PID.
 _ACTIVATED = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </dev/null'
 
 
@@ -46,7 +46,7 @@ _ACTIVATED = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </dev/null'
 async def served(
     path: Path, contexts: Sequence[str], *options: str
 ) -> AsyncIterator[tuple[Nbd, ...]]:
-    """Connections to a qcow2 file and the image below it, one for each context.
+    """Serve a qcow2 file with its base image, and yield one connection per metadata context.
 
     Raises as blixard.vm.qemu_img.run_on.
     """
@@ -57,19 +57,23 @@ async def served(
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     async with AsyncExitStack() as stack:
         try:
-            door, ways = _door(len(contexts))
-            stack.callback(door.close)
-            links = tuple(Nbd(way, str(path)) for way in ways)
+            listener, connections = _door(len(contexts))
+            stack.callback(listener.close)
+            links = tuple(Nbd(connection, str(path)) for connection in connections)
             for link in links:
                 stack.push_async_callback(link.close)
             base = _base(stack, header)
         except OSError as error:
             raise translate_os_error(error, f"opening {path}") from error
-        # The file is the sandbox's only until qemu-nbd has opened it.
+        # The sandbox user owns the file only until qemu-nbd has opened it.
         async with lent(path, image_sandbox()) as low:
             fd = _kept(stack, low)
-            words = (f"--shared={len(links)}", *options, _named(fd, base, header.backing_format))
-            server = _start(program, words, door, [fd, *base], header.size_bytes)
+            arguments = (
+                f"--shared={len(links)}",
+                *options,
+                _named(fd, base, header.backing_format),
+            )
+            server = _start(program, arguments, listener, [fd, *base], header.size_bytes)
             stack.push_async_callback(lambda: uninterrupted(_end(server, links)))
             try:
                 for link, context in zip(links, contexts, strict=True):
@@ -83,7 +87,7 @@ async def served(
 
 @asynccontextmanager
 async def written(path: Path, size_bytes: int, base: Overlay | None) -> AsyncIterator[DiskWriter]:
-    """See Checkpoints.write_disk. Bitmaps in the file record what is written."""
+    """Implement Checkpoints.write_disk. Bitmaps in the file record the writes."""
     try:
         await uninterrupted(_make(path, size_bytes, base))
         async with served(path, ("",), "--discard=unmap") as (link,):
@@ -137,21 +141,21 @@ async def _header(path: Path) -> Qcow2Header:
 
 
 def _door(count: int) -> tuple[socket.socket, list[socket.socket]]:
-    """A socket that listens, and so many connections that wait at it."""
-    door = socket.socket(socket.AF_UNIX)
+    """Return a listening socket and `count` connections that wait in its backlog."""
+    listener = socket.socket(socket.AF_UNIX)
     with tempfile.TemporaryDirectory(prefix="blixard-nbd-") as directory:
-        # By descriptor: the name of a socket has little room, and TMPDIR may be long.
+        # Bind through a descriptor, because socket paths are short and TMPDIR may be long.
         fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            door.bind(f"/proc/self/fd/{fd}/door")
-            door.listen(count)
-            return door, [dial(Path(directory, "door")) for _ in range(count)]
+            listener.bind(f"/proc/self/fd/{fd}/door")
+            listener.listen(count)
+            return listener, [dial(Path(directory, "door")) for _ in range(count)]
         finally:
             os.close(fd)
 
 
 def _kept(stack: AsyncExitStack, fd: int) -> int:
-    """The same file for as long as the stack, under a number that the socket does not need."""
+    """Duplicate `fd` for the stack's lifetime, at a number clear of the activation socket's."""
     high = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FREE_FD)
     stack.callback(os.close, high)
     return high
@@ -168,7 +172,7 @@ def _base(stack: AsyncExitStack, header: Qcow2Header) -> list[int]:
 
 
 def _named(fd: int, base: Sequence[int], base_format: str) -> str:
-    """What makes QEMU open these descriptors, and no file that a header names."""
+    """Return a QEMU file name that opens these descriptors and ignores paths in their headers."""
 
     def node(fd: int, format_: str, backing: object) -> dict[str, object]:
         file = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
@@ -181,18 +185,18 @@ def _named(fd: int, base: Sequence[int], base_format: str) -> str:
 def _start(
     program: str, words: Sequence[str], door: socket.socket, fds: Sequence[int], size_bytes: int
 ) -> asyncio.Task[Ended]:
-    most = os.fstat(fds[0]).st_size + size_bytes + size_bytes // 64 + METADATA_BYTES
-    limits = Limits(wall_seconds=_SECONDS, cpu_seconds=_SECONDS, file_bytes=most)
+    max_file_bytes = os.fstat(fds[0]).st_size + size_bytes + size_bytes // 64 + METADATA_BYTES
+    limits = Limits(wall_seconds=_SECONDS, cpu_seconds=_SECONDS, file_bytes=max_file_bytes)
     arguments = ("-c", _ACTIVATED, program, *words)
     run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=door.fileno())
-    # The loop's own create_task: awaited on every path, so its failure is always seen.
+    # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     server = asyncio.get_running_loop().create_task(run)
-    server.add_done_callback(lambda _: door.close())  # or a handshake would wait for the dead
+    server.add_done_callback(lambda _: door.close())  # else a handshake would hang
     return server
 
 
 async def _end(server: asyncio.Task[Ended], links: Sequence[Nbd]) -> None:
-    """It closes the file in order, with its bitmaps, once nobody is connected."""
+    """Disconnect and wait for qemu-nbd, which then closes the file and stores its bitmaps."""
     for link in links:
         await link.close()
     await asyncio.wait({server}, timeout=_END_SECONDS)
@@ -201,12 +205,12 @@ async def _end(server: asyncio.Task[Ended], links: Sequence[Nbd]) -> None:
 
 
 async def _check(server: asyncio.Task[Ended], links: Sequence[Nbd], fd: int, path: Path) -> None:
-    """End it, and raise what it says if it failed."""
+    """Stop qemu-nbd, and raise its error if it failed."""
     await uninterrupted(_end(server, links))
     if server.cancelled() or isinstance(server.exception(), TimeoutError):
         raise BlixardError(Code.UNAVAILABLE, f"{QEMU_NBD} did not let go of {path} in time")
     if isinstance(error := server.exception(), OSError):
         raise translate_os_error(error, f"starting {QEMU_NBD}") from error
     if (ended := server.result()).status:
-        said = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
-        raise failed(QEMU_NBD, ended.status, said)
+        stderr = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise failed(QEMU_NBD, ended.status, stderr)

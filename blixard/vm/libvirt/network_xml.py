@@ -1,4 +1,4 @@
-"""The libvirt network behind ``nat`` as XML: written, and read back. Pure.
+"""Writes and parses the XML of the libvirt network behind ``nat``. No I/O.
 
 Source: https://libvirt.org/formatnetwork.html
 """
@@ -23,23 +23,23 @@ from blixard.vm.network_table import NetworkTable
 
 NAMESPACE = "https://blixard.dev/xmlns/network/1"
 DOMAIN = "blixard.internal"
-"""Guests are told to search it: systemd-resolved asks no server for a name without a dot."""
+"""The guests' DNS search domain. systemd-resolved does not query DNS for single-label names."""
 _DNSMASQ = "http://libvirt.org/schemas/network/dnsmasq/1.0"
 _HOSTS_FILE = "dhcp-hostsfile="
 _NAMES_FILE = "addn-hosts="
 _MARK = f"{{{NAMESPACE}}}network"
-_UUIDS = uuid.UUID("4f0f3c4e-3a6b-5d0e-9a53-6f1d6f4e2a17")  # drawn once, for uuid5
+_UUIDS = uuid.UUID("4f0f3c4e-3a6b-5d0e-9a53-6f1d6f4e2a17")  # a fixed namespace for uuid5
 
 register_namespace("blixard-network", NAMESPACE)
 register_namespace("dnsmasq", _DNSMASQ)
 
 
 class Network(NamedTuple):
-    """A libvirt network as it is. `owner` is None where it is not marked as ours.
+    """The parsed state of a libvirt network. `owner` is None if it has no Blixard mark.
 
-    `hosts_file` has the addresses that it keeps for certain guests. A network that a version before
-    0.7.0 made has none, and keeps those that are `kept`, by MAC. `names_file` has the guests'
-    names; one that a version before 0.9.0 made has none.
+    `hosts_file` holds the DHCP reservations. A network created before version 0.7.0 has no such
+    file, and holds the reservations in its XML (`kept`, by MAC address). `names_file` holds the
+    guests' DNS names; a network created before version 0.9.0 has none.
     """
 
     owner: str | None
@@ -50,7 +50,7 @@ class Network(NamedTuple):
 
 
 def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
-    """The network of a node. `hosts_file` is an absolute path: see `hosts_text`."""
+    """Return the XML of a node's network. `hosts_file` is an absolute path; see `hosts_text`."""
     host = hosts_address(table.nat_subnet)
     first, last = guests(table.nat_subnet)
     root = Element("network")
@@ -66,12 +66,12 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
     SubElement(dhcp, "range", start=first, end=last)
     options = SubElement(root, f"{{{_DNSMASQ}}}options")
     for value in (
-        # Guests go by their MACs: clones of one disk may all send the identifier that was in it.
+        # Identify guests by MAC, because clones of one disk may all send the same client ID.
         "dhcp-ignore-clid",
         _HOSTS_FILE + hosts_file,
         f"{_NAMES_FILE}{hosts_file}-names",
-        # Not libvirt's <domain>: with it, dnsmasq ties names to leases, which outlive their VMs,
-        # and lets each guest put a name of its own choice into the domain.
+        # Avoid libvirt's <domain>: dnsmasq would then tie names to leases, which outlive their VMs,
+        # and would let each guest register any name in the domain.
         f"local=/{DOMAIN}/",
         f"dhcp-option=option:domain-name,{DOMAIN}",
     ):
@@ -81,37 +81,37 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
 
 
 def host_xml(mac: str, address: str) -> str:
-    """What keeps an address for a MAC, in the form that virNetworkUpdate takes."""
+    """Return the XML of one DHCP reservation, for virNetworkUpdate."""
     return tostring(Element("host", mac=mac, ip=address), encoding="unicode")
 
 
 def hosts_text(hosts: Mapping[str, str]) -> str:
-    """What dnsmasq reads from a network's file: the address that is kept for each MAC."""
+    """Return the content of dnsmasq's hosts file: the reserved address of each MAC."""
     return "".join(f"{mac},{address}\n" for mac, address in sorted(hosts.items()))
 
 
 def names_text(names: Mapping[str, str]) -> str:
-    """What dnsmasq reads from a network's file of names, as /etc/hosts."""
+    """Return the content of dnsmasq's names file, in /etc/hosts format."""
     lines = (f"{address} {name}.{DOMAIN} {name}\n" for address, name in sorted(names.items()))
     return "".join(lines)
 
 
 def read_hosts(text: str) -> dict[str, str]:
-    """As `hosts_text` wrote it; by MAC."""
+    """Parse the output of `hosts_text` into addresses by MAC."""
     pairs = (line.partition(",") for line in text.splitlines())
     return {mac: address for mac, _, address in pairs if address}
 
 
 def read_network(xml: str) -> Network:
-    """What libvirt says of a network."""
-    root = fromstring(xml)  # noqa: S314 - libvirtd's own answer
+    """Parse a network's XML."""
+    root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
     mark, address = root.find(f"metadata/{_MARK}"), root.find("ip")
     subnet = ""
     if address is not None and address.get("address"):
         size = address.get("prefix") or address.get("netmask")
         subnet = str(ipaddress.ip_network(f"{address.get('address')}/{size}", strict=False))
     hosts = root.iterfind("ip/dhcp/host")
-    options = [one.get("value", "") for one in root.iter(f"{{{_DNSMASQ}}}option")]
+    options = [option.get("value", "") for option in root.iter(f"{{{_DNSMASQ}}}option")]
     names = [value.removeprefix(_NAMES_FILE) for value in options if value.startswith(_NAMES_FILE)]
     files = [value.removeprefix(_HOSTS_FILE) for value in options if value.startswith(_HOSTS_FILE)]
     return Network(
@@ -124,8 +124,8 @@ def read_network(xml: str) -> Network:
 
 
 def _hosts_mac(address: str) -> str:
-    """The host's MAC on the network: the same on all hosts that have the same address there.
+    """Return the gateway's MAC, which is the same on all hosts with the same gateway address.
 
-    A guest that comes from another host then still knows whom to send its packets to.
+    A migrated guest's ARP entry for the gateway therefore stays valid.
     """
     return "02:62:" + ipaddress.IPv4Address(address).packed.hex(":")

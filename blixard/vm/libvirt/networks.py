@@ -1,8 +1,8 @@
-"""The host's side of the networks: what must be there before a guest can be on one.
+"""Prepares the host's networks before a guest uses them.
 
-Every function blocks and may raise libvirtError; each takes a ``virConnect`` first and is safe to
-repeat. The network behind ``nat`` is a transient one of libvirt, marked with our owner: it is
-made when a guest needs it, ends with the host's uptime, and is never in libvirt's own hands.
+Every function blocks, may raise libvirtError, and is idempotent. The network behind ``nat`` is a
+transient libvirt network marked with the backend's owner. It is created when a guest needs it and
+lasts until the host reboots; libvirt never starts it automatically.
 """
 
 from __future__ import annotations
@@ -32,21 +32,20 @@ def prepare(
     owner: str,
     addresses: Mapping[str, str],
 ) -> None:
-    """Make sure that each card can be connected, and that DHCP keeps the `addresses`, by MAC.
+    """Ensure that each NIC's network exists and that DHCP reserves `addresses`, by MAC.
 
-    Raises FAILED_PRECONDITION for a bridge that is not there, and for a NAT network that cannot
-    be made.
+    Raises FAILED_PRECONDITION if a bridge is missing or the NAT network cannot be created.
     """
-    for place, card in enumerate(cards):
+    for index, card in enumerate(cards):
         if card.kind == BRIDGE:
-            _check_bridge(place, card.source, table)
+            _check_bridge(index, card.source, table)
         elif card.kind == NETWORK and card.source == table.nat_name:
             _ensure_nat(connect, table, owner)
     keep(connect, table.nat_name, owner, addresses)
 
 
 def leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
-    """The addresses that a libvirt network has leased, by MAC; empty where it is not active."""
+    """Return a libvirt network's DHCP leases by MAC; empty if the network is not active."""
     network = _find(connect, name)
     if network is None:
         return {}
@@ -61,9 +60,9 @@ def leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
 
 
 def offered(connect: Any, /, *, table: NetworkTable, owner: str) -> tuple[str, dict[str, int]]:
-    """The subnet behind ``nat``, and the MTU of each configured network whose bridge is there.
+    """Return the subnet of ``nat``, and the MTU of each configured network whose bridge exists.
 
-    A network that is there keeps the subnet that it was made with, whatever the settings say now.
+    An existing network keeps the subnet that it was created with, even if the setting has changed.
     """
     network = _find(connect, table.nat_name)
     found = None if network is None else read_network(network.XMLDesc())
@@ -113,7 +112,7 @@ def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
         connect.networkCreateXMLFlags(xml, libvirt.VIR_NETWORK_CREATE_VALIDATE)
     except libvirt.libvirtError as error:
         if _find(connect, table.nat_name) is not None:
-            return  # another guest's start made it meanwhile
+            return  # a concurrent start of another guest created the network
         if "dnsmasq" in str(error):
             raise _nat_problem(
                 f"it needs dnsmasq: apt-get install dnsmasq-base ({error})"

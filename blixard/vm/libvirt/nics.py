@@ -1,4 +1,4 @@
-"""The cards of a running guest: brought to what is wanted, and their addresses.
+"""Hot-plugs the NICs of a running guest and finds their IP addresses.
 
 Every function blocks and may raise libvirtError. Source: virDomainAttachDeviceFlags,
 virDomainDetachDeviceFlags, virDomainUpdateDeviceFlags, virDomainInterfaceAddresses.
@@ -37,14 +37,14 @@ from blixard.vm.network import USER_NETWORK_ADDRESS
 from blixard.vm.network_table import NetworkTable
 
 LINK_DOWN_SECONDS = 1.0
-"""Long enough for a busy guest to notice that a card had no link."""
+"""Long enough for a busy guest to notice that a NIC's link was down."""
 
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 _log = logging.getLogger(__name__)
 
 
 class Addresses(NamedTuple):
-    """A guest's own addresses, and those of them that DHCP has leased, by MAC."""
+    """A guest's IP addresses, and its DHCP leases by MAC."""
 
     all: tuple[str, ...] = ()
     leased: Mapping[str, str] = {}
@@ -59,11 +59,11 @@ def bring(
     *,
     boot_roms: bool,
 ) -> None:
-    """Plug in, take out and connect the cards of a running guest until it has `nics`.
+    """Attach, detach and reconnect a running guest's NICs until they match `nics`.
 
-    Cards are told apart by their MAC. What goes loses its link first, since a guest may keep a
-    card as long as it likes: then this raises UNAVAILABLE, and the next call goes on from there.
-    Raises FAILED_PRECONDITION where a network is not there or the guest has no port left.
+    NICs are identified by MAC. A NIC's link is set down before the detach, because a guest can hold
+    on to a NIC indefinitely. This function then raises UNAVAILABLE, and the next call continues.
+    Raises FAILED_PRECONDITION if a network is missing or the guest has no free port.
     """
     wanted = {nic.mac: card(nic, table) for nic in nics}
     for mac, element in _interfaces(running).items():
@@ -98,15 +98,15 @@ def bring(
 
 
 def renew(running: Any, live: Definition, wanted: Mapping[str, str]) -> None:
-    """Have the guest ask anew for addresses that are others since, and not yet its own.
+    """Prompt a DHCP renewal for NICs whose reservation changed and is not yet leased.
 
-    A card whose link comes back makes most DHCP clients ask at once; the others do when half of
-    their lease is over.
+    Most DHCP clients renew as soon as the link comes back up. The others renew halfway through
+    their lease.
 
-    :param live: the running guest before it was brought to what is wanted.
-    :param wanted: address by MAC.
+    :param live: the live definition from before the update.
+    :param wanted: the reserved address of each MAC.
     """
-    had = {one.mac for one in live.cards if one.kind == NETWORK}
+    had = {live_card.mac for live_card in live.cards if live_card.kind == NETWORK}
     changed = {mac for mac in had & wanted.keys() if live.addresses.get(mac) != wanted[mac]}
     leased = _leased(running) if changed else {}
     due = {mac for mac in changed if wanted[mac] not in leased.get(mac, ())}
@@ -121,35 +121,37 @@ def renew(running: Any, live: Definition, wanted: Mapping[str, str]) -> None:
 
 
 def addresses(running: Any, live: Definition) -> Addresses:
-    """What is known of a running guest's own addresses, in the order of its cards.
+    """Return a running guest's known IP addresses, in NIC order.
 
-    On ``user`` it follows from the network; on a libvirt network it is what DHCP has leased; on a
-    bridge what the host's neighbour table has, so only once the two have spoken. That table also
-    tells of a guest that came with its address from another host, where that was leased.
+    On ``user`` the address is fixed. On a libvirt network it comes from the DHCP lease. On a bridge
+    it comes from the host's neighbour table, and so is known only after host and guest have
+    exchanged packets. The table also covers a migrated guest whose lease is on another host.
     """
-    kinds = {one.kind for one in live.cards}
+    kinds = {live_card.kind for live_card in live.cards}
     leased = _leased(running) if NETWORK in kinds else {}
-    unleased = any(one.kind == NETWORK and one.mac not in leased for one in live.cards)
+    unleased = any(
+        live_card.kind == NETWORK and live_card.mac not in leased for live_card in live.cards
+    )
     seen = _neighbours() if BRIDGE in kinds or unleased else {}
     found: list[str] = []
-    for one in live.cards:
-        if one.kind == USER:
+    for live_card in live.cards:
+        if live_card.kind == USER:
             found.append(USER_NETWORK_ADDRESS)
-        elif one.kind == BRIDGE:
-            found += seen.get(one.mac, ())
-        elif one.kind == NETWORK:
-            kept = live.addresses.get(one.mac)
-            here = (kept,) if kept and kept in seen.get(one.mac, ()) else ()
-            found += leased.get(one.mac, here)
-    return Addresses(tuple(dict.fromkeys(found)), {mac: one[0] for mac, one in leased.items()})
+        elif live_card.kind == BRIDGE:
+            found += seen.get(live_card.mac, ())
+        elif live_card.kind == NETWORK:
+            kept = live.addresses.get(live_card.mac)
+            here = (kept,) if kept and kept in seen.get(live_card.mac, ()) else ()
+            found += leased.get(live_card.mac, here)
+    return Addresses(tuple(dict.fromkeys(found)), {mac: ips[0] for mac, ips in leased.items()})
 
 
 def _leased(running: Any) -> dict[str, tuple[str, ...]]:
     found = running.interfaceAddresses(libvirt.VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_LEASE)
     return {
-        one["hwaddr"]: tuple(address["addr"] for address in one["addrs"])
-        for one in found.values()
-        if one["addrs"]
+        entry["hwaddr"]: tuple(address["addr"] for address in entry["addrs"])
+        for entry in found.values()
+        if entry["addrs"]
     }
 
 
@@ -162,17 +164,17 @@ def _neighbours() -> dict[str, tuple[str, ...]]:
 
 
 def _interfaces(running: Any) -> dict[str, Element]:
-    return interfaces(fromstring(running.XMLDesc()))  # noqa: S314 - libvirtd's own answer
+    return interfaces(fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
 
 
 def _is_other_device(element: Element, new: Card) -> bool:
-    """Whether a card must be replaced: what the user network is on cannot go elsewhere."""
+    """Return whether a NIC must be replaced, as for any change to or from the user network."""
     return (read_card(element).kind == USER) != (new.kind == USER)
 
 
 def _plug_in(running: Any, new: Card, model: NicModel, *, boot_rom: bool) -> None:
     element = interface(new, model, boot_rom=boot_rom)
-    seat(element, fromstring(running.XMLDesc()))  # noqa: S314 - libvirtd's own answer
+    seat(element, fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
     try:
         running.attachDeviceFlags(_text(element), _LIVE)
     except libvirt.libvirtError as error:
@@ -187,7 +189,7 @@ def _plug_in(running: Any, new: Card, model: NicModel, *, boot_rom: bool) -> Non
 
 
 def _connect(running: Any, element: Element, new: Card) -> None:
-    """Move a card that stays plugged in to another network."""
+    """Connect an attached NIC to another network."""
     element.set("type", new.kind)
     for tag in ("source", "target"):
         for part in element.findall(tag):
@@ -197,12 +199,12 @@ def _connect(running: Any, element: Element, new: Card) -> None:
 
 
 def _take_out(running: Any, element: Element) -> None:
-    """Cut the card's link and ask the guest to let go of it; libvirt waits a few seconds."""
+    """Set the link down and request the detach. libvirt waits a few seconds for the guest."""
     _set_link(running, element, "down")
     try:
         running.detachDeviceFlags(_text(element), _LIVE)
     except libvirt.libvirtError as error:
-        if "process of unplug" not in str(error):  # asked before, and the guest thinks about it
+        if "process of unplug" not in str(error):  # an earlier request is still pending
             raise
 
 

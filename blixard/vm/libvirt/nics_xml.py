@@ -1,4 +1,4 @@
-"""Network cards in domain XML: written, and read back. Pure.
+"""Writes and parses NICs in domain XML. No I/O.
 
 Source: https://libvirt.org/formatdomain.html#network-interfaces
 """
@@ -18,9 +18,9 @@ USER, NETWORK, BRIDGE = "user", "network", "bridge"
 
 
 class Card(msgspec.Struct, frozen=True, kw_only=True):
-    """A card as a definition has it.
+    """A NIC as a domain definition describes it.
 
-    :param kind: libvirt's type: ``user``, ``network`` or ``bridge``; others are not ours.
+    :param kind: libvirt's interface type. Blixard uses only ``user``, ``network`` and ``bridge``.
     :param source: the libvirt network or the bridge; empty for ``user``.
     """
 
@@ -30,7 +30,7 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def card(nic: Nic, table: NetworkTable) -> Card:
-    """What a card on a network of the table is in libvirt's terms."""
+    """Resolve a NIC's network to libvirt's interface type and source."""
     if nic.network == USER_NETWORK:
         return Card(mac=nic.mac, kind=USER)
     if nic.network == NAT_NETWORK:
@@ -39,19 +39,21 @@ def card(nic: Nic, table: NetworkTable) -> Card:
 
 
 def kept_addresses(nics: Iterable[Nic]) -> dict[str, str]:
-    """The addresses that DHCP is to give to these cards, by MAC."""
+    """Return the DHCP reservations of these NICs, by MAC."""
     return {nic.mac: nic.address for nic in nics if nic.network == NAT_NETWORK and nic.address}
 
 
 def has_boot_roms(domain: Domain) -> bool:
-    """Whether the domain's cards have a boot ROM. No guest boots from the network, but a running
-    one can migrate only with the ROMs that it was started with.
+    """Return whether the domain's NICs have a boot ROM.
+
+    No guest boots from the network, but a running guest can migrate only with the ROMs that it was
+    started with.
     """
     return domain.platform is None or domain.platform.nic_boot_roms
 
 
 def interface(wanted: Card, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True) -> Element:
-    """The element of a card."""
+    """Return the ``<interface>`` element of a NIC."""
     element = Element("interface", type=wanted.kind)
     SubElement(element, "mac", address=wanted.mac)
     if wanted.source:
@@ -63,17 +65,17 @@ def interface(wanted: Card, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool
 
 
 def interfaces(root: Element) -> dict[str, Element]:
-    """The elements of a domain's cards by MAC, in the domain's order."""
+    """Return a domain's ``<interface>`` elements by MAC, in definition order."""
     return {_mac(element): element for element in root.iterfind("devices/interface")}
 
 
 def cards(root: Element) -> tuple[Card, ...]:
-    """The cards of a domain, in its order."""
+    """Return a domain's NICs in definition order."""
     return tuple(read_card(element) for element in root.iterfind("devices/interface"))
 
 
 def read_card(element: Element) -> Card:
-    """The card that an element describes."""
+    """Parse an ``<interface>`` element."""
     kind, source = element.get("type", ""), element.find("source")
     named = "" if source is None else source.get(kind, "")
     return Card(mac=_mac(element), kind=kind, source=named)

@@ -1,4 +1,4 @@
-"""What the host and its domains look like. Every function blocks and may raise libvirtError."""
+"""Observes the host and its domains. Every function blocks and may raise libvirtError."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _log = logging.getLogger(__name__)
 
 
 class Host(NamedTuple):
-    """Versions are packed as libvirt returns them."""
+    """The host's resources and versions. Versions are packed as libvirt returns them."""
 
     cpus: int
     memory_mib: int
@@ -39,10 +39,10 @@ class Host(NamedTuple):
 
 
 def host(connect: Any) -> Host:
-    """What the host has: its online CPUs and all of its memory.
+    """Return the host's online CPUs, total memory and versions.
 
-    virNodeGetMemoryStats (KiB) counts as the kernel does in /proc/meminfo; virNodeInfo adds up
-    NUMA nodes, which has been seen to count a quarter on a guest whose memory comes up lazily.
+    virNodeGetMemoryStats (KiB) matches /proc/meminfo. virNodeInfo sums the NUMA nodes instead, and
+    can report only a quarter of the memory on a virtual host that brings memory online lazily.
     """
     cpus = connect.getInfo()[2]
     memory = connect.getMemoryStats(libvirt.VIR_NODE_MEMORY_STATS_ALL_CELLS)
@@ -57,10 +57,10 @@ def host(connect: Any) -> Host:
 def observe(
     connect: Any, /, *, uuid: str, owner: str, definitions: Definitions
 ) -> Observation | None:
-    """The domain as it is; None if unknown, not ours, or gone in the meantime.
+    """Return the domain's observed state; None if it does not exist or is not managed.
 
-    Waits for no guest. What cannot be told of a domain is left out, and keeps nobody from its
-    state.
+    Never waits for the guest. Details that cannot be read are omitted, and the state is still
+    returned.
     """
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
@@ -74,9 +74,9 @@ def observe(
 
 
 def agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
-    """Whether an agent in the guest has its channel open; the guest is not asked.
+    """Return whether the guest agent's channel is open, without contacting the guest.
 
-    Raises UNAVAILABLE where libvirt does not tell because the guest's QEMU does not answer.
+    Raises UNAVAILABLE if the guest's QEMU does not respond.
     """
     return agent_state(definition_xml(our_domain(connect, uuid, owner), live=True)) == "connected"
 
@@ -87,9 +87,9 @@ def _observe(domain: Any, definitions: Definitions) -> Observation | None:
     definition = definitions.read(domain, live=False)
     if definition is None:
         return None
-    # The cards of the current boot, which a later definition does not change.
+    # The live definition has the NICs of the current boot, which a later define does not change.
     live = definitions.read(domain, live=True) if on else None
-    # Somebody undefined a running guest: what libvirt shows goes when the guest does.
+    # A guest that was undefined while running has no persistent definition: report revision 0.
     revision = definition.revision if domain.isPersistent() else 0
     saved = not on and is_saved(domain)
     keeps_name = saved or (
@@ -133,30 +133,32 @@ def _observe(domain: Any, definitions: Definitions) -> Observation | None:
 
 
 def _is_referred_to(domain: Any) -> bool:
-    """Whether snapshots or a backup program's checkpoints name it: libvirt renames none such."""
+    """Return whether the domain has snapshots or libvirt checkpoints, which block a rename."""
     return bool(domain.snapshotNum() or domain.listAllCheckpoints())
 
 
 def _macs(*definitions: Definition | None) -> tuple[str, ...]:
-    known = (one for one in definitions if one is not None)
-    return tuple(sorted({card.mac for one in known for card in one.cards}))
+    known = (definition for definition in definitions if definition is not None)
+    return tuple(sorted({card.mac for definition in known for card in definition.cards}))
 
 
 def disk_size(definition: Definition) -> int | None:
-    """The root disk's virtual size; None if the file is missing or no image.
+    """Return the root disk's virtual size; None if the file is missing or not an image.
 
-    It is read from the file: QEMU writes a new size there before it tells of it.
+    The size is read from the file, which QEMU updates before it reports a resize.
     """
     try:
         header = read_header(Path(definition.disk_path)) if definition.disk_path else None
     except (BlixardError, OSError):
-        return None  # what is wrong with it is said where it is used
+        return None  # the problem is reported when the disk is used
     return None if header is None else header.size_bytes
 
 
 def _disk_errors(domain: Any) -> str:
-    """QEMU is asked for them. libvirt keeps that waiting, for half a minute, while a guest arrives
-    from another host: such a one has had no errors yet.
+    """Describe the guest's disk errors, which requires a query to QEMU.
+
+    An incoming guest is skipped: libvirt would block the query for 30 s, and the guest cannot have
+    had errors yet.
     """
     state, reason = domain.state()
     if (state == libvirt.VIR_DOMAIN_PAUSED and reason in ARRIVING) or is_held_up(domain):
@@ -165,9 +167,9 @@ def _disk_errors(domain: Any) -> str:
 
 
 def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
-    """What libvirt tells of a domain beside its state, or `otherwise` where it fails to.
+    """Return an optional detail about a domain, or `otherwise` if libvirt fails to report it.
 
-    It went off while we looked, its network is gone, a file cannot be read ...
+    For example, the domain has just stopped, its network is gone, or a file is unreadable.
     """
     try:
         return ask()
@@ -179,16 +181,16 @@ def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
 
 
 def qemu_pid(definition: Definition, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
-    """The pid of the domain's QEMU process; None if it cannot be told for certain."""
+    """Return the pid of the domain's QEMU process; None if it cannot be verified."""
     return pid_of(definition.name, definition.uuid, runtime)
 
 
 def pid_of(name: str, uuid: str, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
-    """As `qemu_pid`, for a domain whose definition cannot be read."""
+    """Return the pid like `qemu_pid`, for a domain whose definition cannot be read."""
     try:
         pid = int((runtime / f"{name}.pid").read_text())
         command = Path(f"/proc/{pid}/cmdline").read_bytes()
     except (OSError, ValueError):
-        return None  # it ended while we looked, or another libvirt keeps the file elsewhere
-    # A pid file can outlive its process, and the number can then be anybody's.
+        return None  # the process just exited, or this libvirt keeps the file elsewhere
+    # A pid file can outlive its process, and the pid can then be reused.
     return pid if uuid.encode() in command else None

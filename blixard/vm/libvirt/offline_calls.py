@@ -1,4 +1,4 @@
-"""The libvirt backend's part that moves domains that are off, with all that belongs to them."""
+"""Implements offline migration, and the file transfers of a live migration, for libvirt."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from blixard.vm.volume_files import remove_volume
 class OfflineCalls:
     """A base of MigrationCalls; LibvirtBackend sets the attributes.
 
-    `saves` is where this process finds the memories that libvirt saved, `tpm_states` where it
-    finds the states of TPMs.
+    `saves` is the directory of libvirt's managed save files, and `tpm_states` the directory of its
+    TPM states, both as this process sees them.
     """
 
     _guests: Apart
@@ -56,7 +56,7 @@ class OfflineCalls:
         return await parting.run(sockets.files, files, msgspec.msgpack.encode(notes), gone)
 
     async def _expect_files(self, domain: Domain, berth: Berth, sockets: Sockets) -> None:
-        """Make room, and take in what comes later."""
+        """Prepare the directories and start listening for the domain's files."""
         async with prepared_storage(domain, _no_overlay):
             for disk in domain.disks:
                 await asyncio.to_thread(remove_volume, Path(disk.path))
@@ -71,10 +71,8 @@ class OfflineCalls:
             )
 
     def _expect_history(self, domain: Domain, sockets: Sockets) -> None:
-        """Take in what libvirt does not bring along with a running guest: the volumes that it only
-        reads, and what it has printed until it left the source.
-        """
-        log, door = Path(domain.console_log), Path(sockets.files)
+        """Listen for the files that a live migration omits: read-only volumes and console log."""
+        log, socket_path = Path(domain.console_log), Path(sockets.files)
 
         def place(name: str) -> Path:
             if name.startswith(baggage.VOLUME):
@@ -90,7 +88,7 @@ class OfflineCalls:
         def more(letter: Letter) -> bool:
             return any(file.name.startswith(baggage.VOLUME) for file in letter.files)
 
-        met = partial(door.unlink, missing_ok=True)
+        met = partial(socket_path.unlink, missing_ok=True)
         self._histories[domain.uuid] = Reception(sockets.files, place, settle, met=met, more=more)
 
     async def _expect_no_more(self, uuid: str) -> None:
@@ -99,7 +97,7 @@ class OfflineCalls:
                 await reception.close()
 
     async def _take_in(self, domain: Domain, berth: Berth, letter: Letter) -> None:
-        """Make the domain that the files belong to."""
+        """Define the domain for the received files, and undefine it if that fails partway."""
         try:
             notes = msgspec.msgpack.decode(letter.notes, type=baggage.Baggage)
         except msgspec.MsgspecError as error:
@@ -109,7 +107,7 @@ class OfflineCalls:
             await self._complete(domain, berth, notes)
         except BlixardError:
             forget = partial(baggage.let_go, uuid=domain.uuid, owner=self._owner)
-            with suppress(BlixardError):  # it may not be there yet
+            with suppress(BlixardError):  # the domain may not be defined yet
                 await self._guests.call(f"forget domain {domain.uuid}", forget)
             raise
 
@@ -126,13 +124,13 @@ class OfflineCalls:
 
 
 async def _no_overlay(overlay: Overlay) -> bool:
-    """It comes along; what it is built on has to be there."""
+    """Only check the base image, because the overlay comes from the source."""
     await asyncio.to_thread(check_base, overlay)
     return False
 
 
 async def _settle_disk(overlay: Overlay) -> None:
-    """Have the root disk name its base where that lies on this host."""
+    """Point the root disk's backing file at this host's base image, and validate the disk."""
     path = Path(overlay.path)
     header = await asyncio.to_thread(read_header, path)
     if header is None:

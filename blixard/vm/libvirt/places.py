@@ -1,8 +1,8 @@
-"""Where devices are on a domain's PCI bus: kept from one definition to the next.
+"""Keeps the PCI addresses of a domain's devices stable across definitions.
 
-A guest names its network cards by their place (enp1s0), and its settings go by the name. libvirt
-gives a place to each device that has none, in an order of its own: one that was plugged into a
-running guest would be elsewhere after the next boot, and move others.
+A guest names its NICs by PCI address (enp1s0), and its network settings use those names. libvirt
+assigns missing addresses in its own order, so a hot-plugged device would get another address at the
+next boot and displace other devices.
 """
 
 from __future__ import annotations
@@ -18,16 +18,17 @@ from blixard.vm.libvirt.errors import is_no_domain
 
 _CONTROLLERS = {"virtio-serial", "usb", "scsi"}
 _CONVENTIONAL = {"e1000", "rtl8139", "vmxnet3"}
-"""Cards that libvirt takes for PCI, not PCI Express."""
+"""NIC models that libvirt treats as conventional PCI and not PCI Express."""
 Places = dict[str, dict[str, str]]
-"""Device -> the attributes of its address."""
+"""Maps a device's name to the attributes of its address."""
 
 
 def keeping_places(connect: Any, xml: str, known_elsewhere: str = "") -> str:
-    """A definition with the places that the devices have in the domain as it is; the running
-    guest's come first. Blocks, and may raise libvirtError; UNAVAILABLE where its QEMU hangs.
+    """Return `xml` with the domain's current PCI addresses, preferring the live definition's.
 
-    :param known_elsewhere: stands for a domain that is not here yet.
+    Blocks, and may raise libvirtError. Raises UNAVAILABLE if the domain's QEMU hangs.
+
+    :param known_elsewhere: the definition to use if the domain does not exist on this host yet.
     """
     root = _parsed(xml)
     try:
@@ -45,9 +46,7 @@ def keeping_places(connect: Any, xml: str, known_elsewhere: str = "") -> str:
 
 
 def settle(connect: Any, running: Any) -> None:
-    """Have the next boot find what was plugged in where it is now. Blocks, and may raise
-    libvirtError.
-    """
+    """Persist the PCI addresses of hot-plugged devices. Blocks, and may raise libvirtError."""
     flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
     definition = _parsed(running.XMLDesc(flags))
     if place(definition, _parsed(running.XMLDesc())):
@@ -55,8 +54,9 @@ def settle(connect: Any, running: Any) -> None:
 
 
 def place(definition: Element, *known: Element) -> bool:
-    """Give devices their places in the first of the `known` domains that has them, and the others
-    none where theirs is taken; whether that changed anything. Pure.
+    """Give each device its address from the first `known` definition that has the device.
+
+    Other devices lose their address if it is now taken. Returns whether anything changed. No I/O.
     """
     wanted: Places = {}
     taken: set[str] = set()
@@ -66,9 +66,9 @@ def place(definition: Element, *known: Element) -> bool:
             if address is not None and name not in wanted and address["bus"] not in taken:
                 wanted[name] = address
                 taken.add(address["bus"])
-    changed, there = False, dict(_devices(definition))
-    kept = {wanted[name]["bus"] for name in there.keys() & wanted.keys()}
-    for name, element in there.items():
+    changed, devices = False, dict(_devices(definition))
+    kept = {wanted[name]["bus"] for name in devices.keys() & wanted.keys()}
+    for name, element in devices.items():
         before, after = _address(element), wanted.get(name)
         if after is None and (before is None or before["bus"] not in kept):
             continue
@@ -83,15 +83,19 @@ def place(definition: Element, *known: Element) -> bool:
 
 
 def seat(card: Element, domain: Element) -> bool:
-    """Give a conventional card without a place the first free port of a domain; whether it got one.
+    """Assign the first free root port to a conventional PCI NIC that has no address.
 
-    libvirt would add a bridge for it, on which places are not kept, and plug none into a running
-    guest that has no bridge. Pure.
+    Returns whether a port was assigned. libvirt would otherwise add a bridge, on which addresses
+    are not preserved, and could not hot-plug the NIC into a guest without a bridge. No I/O.
     """
     model = card.find("model")
     if model is None or model.get("type") not in _CONVENTIONAL or _address(card) is not None:
         return False
-    taken = {int(one["bus"], 16) for one in map(_address, domain.iterfind("devices/*")) if one}
+    taken = {
+        int(address["bus"], 16)
+        for address in map(_address, domain.iterfind("devices/*"))
+        if address
+    }
     ports = domain.iterfind("devices/controller[@model='pcie-root-port']")
     free = {int(port.get("index", "0")) for port in ports} - taken
     if free:
@@ -101,7 +105,7 @@ def seat(card: Element, domain: Element) -> bool:
 
 
 def _devices(domain: Element) -> Iterator[tuple[str, Element]]:
-    """The devices that take a port, under names that tell those of one domain apart."""
+    """Yield each device that occupies a root port, with a name that is unique in the domain."""
     for element in domain.iterfind("devices/*"):
         mac, target = element.find("mac"), element.find("target")
         if element.tag == "interface" and mac is not None:
@@ -115,7 +119,7 @@ def _devices(domain: Element) -> Iterator[tuple[str, Element]]:
 
 
 def _address(device: Element) -> dict[str, str] | None:
-    """Its place, where that is a port: bus 0 is the machine's own."""
+    """Return the device's PCI address if it is on a root port. Bus 0 is the root bus."""
     found = device.find("address[@type='pci']")
     if found is None or not int(found.get("bus", "0"), 16):
         return None
@@ -123,17 +127,17 @@ def _address(device: Element) -> dict[str, str] | None:
 
 
 def _add_ports(definition: Element, count: int) -> None:
-    """As many root ports as the places need."""
+    """Ensure that root ports 1 to `count` exist."""
     devices = definition.find("devices")
     assert devices is not None, "a domain has devices"
-    there = {int(port.get("index", "0")) for port in devices.iterfind("controller[@type='pci']")}
+    existing = {int(port.get("index", "0")) for port in devices.iterfind("controller[@type='pci']")}
     for index in range(1, count + 1):
-        if index not in there:
+        if index not in existing:
             SubElement(devices, "controller", type="pci", index=str(index), model="pcie-root-port")
 
 
 def _parsed(xml: str) -> Element:
-    # S314 warns of hostile XML; this is ours, or libvirtd's answer, and libvirtd is root here.
+    # S314 concerns untrusted XML. This XML comes from Blixard or from libvirtd, which is root.
     return fromstring(xml)  # noqa: S314
 
 

@@ -1,7 +1,7 @@
-"""Room for devices that are plugged into a running guest. Pure.
+"""Adds spare PCIe root ports for hot-plugging. No I/O.
 
-On machine q35 each device takes a root port of its own, and ports cannot be plugged: what a guest
-can get while it runs is decided when it starts. Source: https://libvirt.org/pci-hotplug.html
+On q35 each device needs its own root port, and ports cannot be hot-plugged. A guest's hot-plug
+capacity is therefore fixed at start. Source: https://libvirt.org/pci-hotplug.html
 """
 
 from __future__ import annotations
@@ -9,16 +9,16 @@ from __future__ import annotations
 from xml.etree.ElementTree import Element, SubElement
 
 SPARE_PORTS = 8
-"""Ports of a new definition that stay empty until something is plugged in."""
+"""The number of ports that a new definition leaves free for hot-plugging."""
 
-# What takes a port here: virtio disks and cards, and the controller of the agent's channel.
+# Elements that occupy a port. "channel" stands for the controller of the agent's channel.
 _TAKES_A_PORT = frozenset({"disk", "interface", "channel", "memballoon", "rng"})
 
 
 def add_hotplug_ports(devices: Element, count: int = SPARE_PORTS) -> None:
-    """Give the domain a root port for each of its devices and `count` more.
+    """Add a root port for each of the domain's devices, plus `count` spare ports.
 
-    Called when all devices are there; libvirt puts them into the first ports.
+    Call this after all devices have been added. libvirt assigns the devices to the first ports.
     """
     used = sum(
         device.tag in _TAKES_A_PORT and device.get("device") != "cdrom" for device in devices

@@ -1,4 +1,4 @@
-"""The power part of the libvirt backend: each call in the domain's turn."""
+"""Implements the libvirt backend's power operations, serialized per domain."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from blixard.vm.network_table import NetworkTable
 from blixard.vm.serial import SerialWork
 
 PRESS_SECONDS = 5.0
-"""How long a guest's QEMU may take to hear of its power button, which it does at once or never."""
+"""Timeout for pressing the power button, which QEMU accepts either immediately or never."""
 
 _log = logging.getLogger(__name__)
 
 
 class PowerCalls:
-    """A base of LibvirtBackend, which sets the attributes."""
+    """A mixin of LibvirtBackend, which sets the attributes."""
 
     _connection: Connection
     _guests: Apart
@@ -51,14 +51,14 @@ class PowerCalls:
                 self._guests, operation, uuid, domains.shutdown, seconds=PRESS_SECONDS
             )
         except BlixardError as error:
-            # A QEMU that hangs is a guest that ignores the button: nobody need wait for it.
+            # Treat a hung QEMU as a guest that ignores the button, so that callers do not wait.
             if error.code is not Code.UNAVAILABLE or not await self._is_held_up(uuid):
                 raise
             _log.info("the QEMU of domain %s does not answer its power button", uuid)
 
     async def destroy(self, uuid: str) -> None:
         await self._in_turn(self._ends, f"destroy domain {uuid}", uuid, domains.destroy)
-        self._watch.forget(uuid)  # or its next boot would seem to have this one's agent
+        self._watch.forget(uuid)  # else the next boot would inherit this agent state
 
     async def pause(self, uuid: str) -> None:
         await self._in_turn(self._guests, f"pause domain {uuid}", uuid, domains.pause)
@@ -82,5 +82,5 @@ class PowerCalls:
         await self._serial.run(uuid, apart.call(operation, act, timeout_seconds=seconds))
 
     async def _is_held_up(self, uuid: str) -> bool:
-        look = partial(lookup.is_held_up, uuid=uuid, owner=self._owner)
-        return await self._connection.call(f"look at domain {uuid}", look)
+        query = partial(lookup.is_held_up, uuid=uuid, owner=self._owner)
+        return await self._connection.call(f"look at domain {uuid}", query)

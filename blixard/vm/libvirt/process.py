@@ -1,4 +1,4 @@
-"""What Linux tells of a QEMU process. Source: proc(5), /proc/PID/stat."""
+"""Reads the state of a QEMU process from Linux. Source: proc(5), /proc/PID/stat."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ _STOPPED = "T"
 
 
 def is_halted(pid: int) -> bool:
-    """Whether a signal has stopped the process; libvirt does not notice that. False for none."""
+    """Return whether a signal has stopped the process, which libvirt does not detect."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
-        return False  # it ended meanwhile
-    # The second field is the program's name in brackets and may hold anything.
+        return False  # the process has exited
+    # The second field is the program's name in parentheses and may contain any character.
     return stat.rpartition(")")[2].split()[0] == _STOPPED

@@ -1,4 +1,4 @@
-"""What libvirt's figures say of a guest that is sent, and how long it may stand still. Pure."""
+"""Computes a live migration's progress and limits from libvirt's statistics. No I/O."""
 
 from __future__ import annotations
 
@@ -13,15 +13,13 @@ from blixard.vm.migrating import Pace, Sent, Stage
 MIB = 2**20
 
 STEP_ROUNDS = 2
-"""After so many more rounds through its memory, a guest counts as one that writes too fast."""
+"""After this many further memory iterations, the guest counts as not converging."""
 
 STEP_MS = 2_000
-"""On a fast way rounds take no time, and a guest that QEMU slows down needs some to show it."""
+"""Minimum time between steps. Iterations can be very short, and throttling needs time to act."""
 
 LAST_ROUNDS, LAST_MS = 20, 60_000
-"""How long to go on with a guest that may not stand still any longer. By then QEMU has slowed it
-down as far as it does.
-"""
+"""How long to continue at the maximum allowed downtime. By then QEMU throttles fully."""
 
 QEMU_MAX_DOWNTIME_MS = 2_000_000
 """QEMU refuses a higher downtime limit."""
@@ -58,14 +56,16 @@ class Limits(NamedTuple):
 
 
 HELD = Limits(1, 1)
-"""For a guest that must not switch. QEMU switches when what is left can be sent in that time, and
-does not look for more once nothing is left: with 0 ms it would after the first round. So slow, a
-single page that the guest writes keeps it here.
+"""Limits that prevent the switchover.
+
+QEMU switches over when the remaining data can be sent within the downtime limit, and stops looking
+for dirty pages once nothing remains. With 0 ms it would therefore switch after the first iteration.
+At this low rate, a single dirty page keeps the guest on the source.
 """
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
-    """The statistics of a job, as libvirt names them; 0 for what it does not say yet."""
+    """The statistics of a job under libvirt's names; 0 for values not reported yet."""
 
     time_elapsed: int = 0
     disk_total: int = 0
@@ -82,16 +82,16 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def figures(stats: Mapping[str, object]) -> Figures:
-    """The figures in what virDomainGetJobStats returned."""
+    """Parse the result of virDomainGetJobStats."""
     return msgspec.convert(stats, Figures)
 
 
 def sent(now: Figures, before: Figures, *, memory_bytes: int, halted: bool) -> Sent:
-    """How far the guest is.
+    """Return the migration's progress.
 
-    :param before: the figures of the last look, from which the rate follows.
-    :param memory_bytes: what its memory counts for until its turn comes.
-    :param halted: whether it stands still here, because it is switched over.
+    :param before: the statistics of the previous poll, used to compute the rate.
+    :param memory_bytes: the estimate for the guest's memory until the memory phase starts.
+    :param halted: whether the guest is paused for the switchover.
     """
     done = now.disk_processed + now.memory_processed
     left = now.disk_remaining + (now.memory_remaining if now.memory_total else memory_bytes)
@@ -107,10 +107,10 @@ def sent(now: Figures, before: Figures, *, memory_bytes: int, halted: bool) -> S
 
 
 class Patience(msgspec.Struct, frozen=True, kw_only=True):
-    """How long a guest may stand still: longer in steps, while it writes faster than it is sent.
+    """Tracks the allowed downtime, which grows in steps while a migration does not converge.
 
-    :param steps: how often that was doubled.
-    :param round: the one through its memory, and `at_ms` the time, of the last step.
+    :param steps: the number of times that the allowed downtime was doubled.
+    :param round: the memory iteration of the last step; `at_ms` is that step's time.
     :param peak_bps: the highest rate at which memory was sent.
     :param busy_ms: the last time at which QEMU had memory to send.
     """
@@ -125,17 +125,17 @@ class Patience(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def downtime_ms(self) -> int:
-        """As much as it may now."""
+        """The currently allowed downtime."""
         wanted = self.pace.downtime_ms
         return min(wanted << self.steps, max(wanted, self.pace.longest_ms))
 
     @property
     def is_out(self) -> bool:
-        """Whether one more step would be no use."""
+        """Whether the allowed downtime has reached its ceiling."""
         return bool(self.downtime_ms) and self.downtime_ms >= self.pace.longest_ms
 
     def limits(self, now: Figures) -> Limits:
-        """The limits for QEMU in the current phase."""
+        """Return the limits for QEMU in the current phase."""
         measured = 0 if self.workload.accepts_rate else None
         if not self.downtime_ms and (now.disk_total or now.memory_total):
             return HELD._replace(assumed_bps=measured)
@@ -154,7 +154,7 @@ class Patience(msgspec.Struct, frozen=True, kw_only=True):
         return Limits(speed, min(limit_ms, QEMU_MAX_DOWNTIME_MS), assumed)
 
     def _switchover_rate(self, now: Figures) -> int:
-        """The rate with which QEMU will decide on the switchover, in bytes per second.
+        """Return the rate, in bytes per second, that QEMU uses to decide on the switchover.
 
         The measured rate drops when little memory is left, and also while empty pages are sent. A
         limit computed from a low rate would allow a long downtime as soon as the rate recovers.
@@ -165,11 +165,11 @@ class Patience(msgspec.Struct, frozen=True, kw_only=True):
         return max(rate, self.workload.bitmap_bytes * 2000 // QEMU_MAX_DOWNTIME_MS, 1)
 
     def at(self, pace: Pace, now: Figures) -> Patience:
-        """With another pace. The steps start again."""
+        """Return a copy with new limits, and restart the steps."""
         return replace(self._restarted(now), pace=pace, steps=0)
 
     def after(self, now: Figures) -> Patience:
-        """One step on, or the same. Time in which the guest could not switch is no sign."""
+        """Return the state after a poll. Time in which no switchover was possible is ignored."""
         if not (self.pace.downtime_ms and now.memory_total):
             return self._restarted(now)
         updated = replace(
@@ -189,7 +189,7 @@ class Patience(msgspec.Struct, frozen=True, kw_only=True):
         return replace(self, round=now.memory_iteration, at_ms=elapsed, busy_ms=elapsed)
 
     def why_hopeless(self, now: Figures) -> str:
-        """Why the guest will not get away, in words; '' while it may."""
+        """Return why the migration cannot complete; '' while it still can."""
         idle_ms = now.time_elapsed - self.busy_ms
         if self.downtime_ms and now.memory_total and idle_ms >= LAST_MS:
             return (

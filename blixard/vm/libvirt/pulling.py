@@ -1,8 +1,8 @@
-"""The job by which a running guest's disks are read over NBD as they were when it began.
+"""Exports a running guest's disks over NBD as they were at a checkpoint.
 
-It is the one that libvirt makes for a backup in pull mode: QEMU copies each block to a scratch file
-before the guest overwrites it, and serves that file with the disk below it. It is asked of QEMU
-itself, through libvirt: docs/decisions/062-checkpoints.md says why. Functions that take a
+The job is the same as libvirt's pull-mode backup: QEMU copies each block to a scratch file before
+the guest overwrites it, and exports that file backed by the disk. Blixard sends the QMP commands
+itself, through libvirt; docs/decisions/062-checkpoints.md explains why. Functions that take a
 ``virConnect`` or a ``virDomain`` block and may raise libvirtError.
 
 Source: QEMU, docs/interop/bitmaps.rst and live-block-operations.rst.
@@ -25,12 +25,12 @@ from blixard.vm.libvirt.domain_xml import parsed
 from blixard.vm.readings import chain_of
 
 CHANGES = "changes"
-"""The bitmap that the export of an incremental disk has."""
+"""The name of the bitmap on an incremental disk's export."""
 OVERLAY = "overlay"
-"""The export that tells which blocks the root disk has of its own, where that is not incremental.
+"""The export that reports the root overlay's allocated blocks for a non-incremental read.
 
-It is the disk as it is now, not at the checkpoint. That may name too much and never too little:
-an overlay gives no block back to its image, not even one that the guest discards.
+It shows the disk's current state and not the checkpoint's. It may report too many blocks but never
+too few, because an overlay never returns a block to its base, even after a discard.
 """
 
 _OURS = "blixard-"
@@ -41,9 +41,10 @@ _ASK_AGAIN_SECONDS = 0.01
 
 
 class Place(NamedTuple):
-    """Where a job's files are: in the directory that libvirt makes for a guest's process, which is
-    the one that AppArmor lets it write to. `libvirt` is where this process finds
-    ``/var/lib/libvirt``; the names are QEMU's.
+    """The paths of a job's files, as QEMU sees them.
+
+    The files are in libvirt's per-domain directory, where AppArmor allows QEMU to write. `libvirt`
+    is the path of ``/var/lib/libvirt`` in this process.
     """
 
     uuid: str
@@ -53,34 +54,34 @@ class Place(NamedTuple):
 
     @property
     def directory(self) -> Path:
-        """It goes with the guest's process."""
+        """The per-domain directory, which libvirt removes when QEMU exits."""
         return _GUESTS / f"domain-{self.boot}-{self.name[:_NAME_CHARACTERS]}"
 
     @property
     def socket(self) -> Path:
-        """Of the NBD server."""
+        """The NBD server's socket."""
         return self.directory / f"{_OURS}nbd"
 
     def scratch(self, disk: str) -> Path:
-        """Keeps what the guest overwrites."""
+        """Return the file that preserves the blocks of `disk` that the guest overwrites."""
         return self.directory / f"{_OURS}{self.uuid}-{disk}.qcow2"
 
     def here(self, path: Path) -> Path:
-        """One of those as this process finds it."""
+        """Translate one of QEMU's paths to the path in this process."""
         return self.libvirt / path.relative_to(_GUESTS.parent)
 
 
 def scratch_files(libvirt_directory: Path, uuid: str) -> Iterator[Path]:
-    """Those of any boot: a host that crashed has left the directories of its guests."""
+    """Yield a domain's scratch files from any boot, since a host crash leaves them behind."""
     return (libvirt_directory / _GUESTS.name).glob(f"domain-*/{_OURS}{uuid}-*.qcow2")
 
 
 def prepare(domain: Any, found: Survey, place: Place) -> None:
-    """All that can be done before the checkpoint. The scratch files are there, empty."""
+    """Open the existing, empty scratch files and start the NBD server before the checkpoint."""
     if domain.jobInfo()[0] != libvirt.VIR_DOMAIN_JOB_NONE:
         raise BlixardError(Code.CONFLICT, f"libvirt has another job at domain {found.name}")
     for disk in found.written:
-        # AppArmor allows no locks there, and nothing of the file has to outlast QEMU.
+        # AppArmor allows no locks there, and the file need not survive QEMU's exit.
         file = {"driver": "file", "filename": str(place.scratch(disk.name)), "locking": "off"}
         ask_qemu(
             domain,
@@ -97,7 +98,7 @@ def prepare(domain: Any, found: Survey, place: Place) -> None:
 def actions(
     found: Survey, checkpoint: str, since: str, incremental: Collection[str]
 ) -> list[dict[str, object]]:
-    """The checkpoint, as one transaction of QEMU's. Pure.
+    """Return the actions of the QEMU transaction that takes the checkpoint. No I/O.
 
     :param incremental: the names of the disks that have the bitmap `since`.
     """
@@ -140,37 +141,37 @@ def serve(domain: Any, found: Survey, incremental: Collection[str]) -> None:
 
 
 def end(domain: Any, place: Place) -> None:
-    """Undo whatever there is of a job, but for its files and the checkpoint's bitmaps.
+    """Remove all remains of a job, except its files and the checkpoint's bitmaps.
 
-    Raises UNAVAILABLE where the job does not end.
+    Raises UNAVAILABLE if the job does not stop.
     """
-    # Listed first: a job that is cancelled under a server would have it tell of another moment.
-    ours = {job["id"] for job in ask_qemu(domain, "query-jobs") if job["id"].startswith(_OURS)}
-    if place.here(place.socket).is_socket():  # another server is somebody else's
+    # Stop the server before cancelling the jobs, or it would serve data from after the checkpoint.
+    job_ids = {job["id"] for job in ask_qemu(domain, "query-jobs") if job["id"].startswith(_OURS)}
+    if place.here(place.socket).is_socket():  # any other server belongs to another client
         _unless_gone(domain, "nbd-server-stop")
     until = time.monotonic() + _END_SECONDS
-    while ours:
+    while job_ids:
         if time.monotonic() > until:
             raise BlixardError(Code.UNAVAILABLE, f"the reading of {domain.name()} does not end")
-        for job in ours:
+        for job in job_ids:
             _unless_gone(domain, "job-cancel", id=job)
-        time.sleep(_ASK_AGAIN_SECONDS)  # this connection is its own, and hears of no events
-        ours &= {job["id"] for job in ask_qemu(domain, "query-jobs")}
+        time.sleep(_ASK_AGAIN_SECONDS)  # this dedicated connection receives no events
+        job_ids &= {job["id"] for job in ask_qemu(domain, "query-jobs")}
     nodes = ask_qemu(domain, "query-named-block-nodes", flat=True)
     for node in nodes:
         if node["node-name"].startswith(_OURS):
             ask_qemu(domain, "blockdev-del", node_name=node["node-name"])
-    # libvirt cannot close a volume that the guest lets go of while it is read, and forgets it.
-    had = {node_of(source) for source in parsed(domain.XMLDesc()).iter("source")}
+    # If a volume is detached during a read, libvirt fails to close its nodes and forgets them.
+    attached = {node_of(source) for source in parsed(domain.XMLDesc()).iter("source")}
     for node in nodes:
         name, bitmaps = node["node-name"], node.get("dirty-bitmaps", ())
-        if name not in had and any(chain_of(one.get("name", "")) for one in bitmaps):
+        if name not in attached and any(chain_of(bitmap.get("name", "")) for bitmap in bitmaps):
             _unless_gone(domain, "blockdev-del", node_name=name)
             _unless_gone(domain, "blockdev-del", node_name=name.replace("-format", "-storage"))
 
 
 def _unless_gone(domain: Any, command: str, **arguments: object) -> None:
-    with suppress(BlixardError):  # what is still there is seen next
+    with suppress(BlixardError):  # the caller's next query finds anything that remains
         ask_qemu(domain, command, **arguments)
 
 

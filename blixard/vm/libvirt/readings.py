@@ -1,4 +1,4 @@
-"""Checkpoints of the libvirt backend. Why so: docs/decisions/062-checkpoints.md."""
+"""Implements checkpoint read sessions for libvirt. See docs/decisions/062-checkpoints.md."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ _log = logging.getLogger(__name__)
 
 
 class Readings:
-    """Takes checkpoints, and keeps the bitmaps right through what else is done to a domain.
+    """Takes checkpoints, and keeps their bitmaps valid across other operations on a domain.
 
-    :param tpm_file: where the state of a domain's TPM is, by its uuid.
+    :param tpm_file: returns the path of a domain's TPM state, given its uuid.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class Readings:
     async def checkpoint(
         self, uuid: str, chain: str, since: str, quiesce: bool
     ) -> AsyncIterator[Reading]:
-        """As Checkpoints.checkpoint."""
+        """Implement Checkpoints.checkpoint."""
         since = since if chain_of(since) == chain else ""
         async with self._jobs.turns.take(uuid) as turn:
             taken, readers = await self._serial.run(
@@ -75,15 +75,15 @@ class Readings:
             yield taken
 
     async def chains(self, uuid: str) -> frozenset[str]:
-        """As Checkpoints.chains."""
-        look = partial(bitmaps.survey, uuid=uuid, owner=self._owner)
+        """Implement Checkpoints.chains."""
+        query = partial(bitmaps.survey, uuid=uuid, owner=self._owner)
         found = await self._serial.run(
-            uuid, self._guests.call(f"look at the disks of domain {uuid}", look), cut=True
+            uuid, self._guests.call(f"look at the disks of domain {uuid}", query), cut=True
         )
         return frozenset(chain_of(name) for disk in found.disks for name in disk.bitmaps) - {""}
 
     async def end_chain(self, uuid: str, chain: str) -> None:
-        """As Checkpoints.end_chain."""
+        """Implement Checkpoints.end_chain."""
 
         async def end() -> None:
             await self._jobs.settle(uuid)
@@ -94,26 +94,30 @@ class Readings:
                 await self._serial.run(uuid, end())
 
     async def check_disk(self, uuid: str, path: Path, base_path: str) -> str:
-        """As Checkpoints.check_disk, for a disk of this domain."""
+        """Implement Checkpoints.check_disk for a disk of this domain."""
 
         async def check() -> str:
-            look = partial(backups.is_on, uuid=uuid, owner=self._owner)
-            in_use = await self._guests.call(f"look at domain {uuid}", look)
+            query = partial(backups.is_on, uuid=uuid, owner=self._owner)
+            in_use = await self._guests.call(f"look at domain {uuid}", query)
             return await find_damage(path, base_path=base_path, in_use=in_use)
 
         return await self._serial.run(uuid, check(), cut=True)
 
     async def before_change(self, uuid: str, why: str) -> None:
-        """Before disks move or grow; in the domain's serial work, as all that follows here."""
+        """End readers and drop inconsistent bitmaps before disks are migrated or grown.
+
+        The caller holds the domain's serial lock, as for the next three methods.
+        """
         await self._jobs.make_way(uuid, why)
         await self._drop(uuid, bitmap_files.broken)
 
     async def before_revert(self, uuid: str, snapshot: str) -> None:
-        """A revert changes disks past their bitmaps. The root disk's go first, and without them
-        those of the volumes do not count.
+        """Drop all checkpoint bitmaps, because they do not record a revert's changes.
+
+        The root disk's bitmaps are dropped first. Without them, the volumes' bitmaps are ignored.
         """
-        look = partial(bitmaps.written_in, uuid=uuid, owner=self._owner, snapshot=snapshot)
-        written = await self._guests.call(f"look at snapshot {snapshot!r} of domain {uuid}", look)
+        query = partial(bitmaps.written_in, uuid=uuid, owner=self._owner, snapshot=snapshot)
+        written = await self._guests.call(f"look at snapshot {snapshot!r} of domain {uuid}", query)
         if written is None:
             return
         await self._jobs.make_way(uuid, "the domain goes back to a snapshot")
@@ -122,12 +126,12 @@ class Readings:
             await bitmap_files.drop(Path(path), bitmap_files.ours)
 
     async def free_files(self, uuid: str, why: str) -> None:
-        """End the reading of a domain that is off: qemu-nbd keeps others from writing."""
+        """End the read session of a stopped domain, because qemu-nbd blocks other writers."""
         if (found := self._read.get(uuid)) is not None and found.boot is None:
             await self._jobs.turns.end(uuid, why)
 
     async def before_plugs(self, domain: Domain, *, on: bool) -> None:
-        """Before a guest, or with `on` False a domain that is off, gets these volumes."""
+        """End the session if the volumes of a running (`on`) or stopped domain are changing."""
         found = self._read.get(domain.uuid)
         if found is None or on != (found.boot is not None):
             return
@@ -135,7 +139,7 @@ class Readings:
             await self._jobs.make_way(domain.uuid, "a volume is plugged in or out")
 
     async def before_writing(self, path: str) -> None:
-        """Before a file of a domain that is off is changed."""
+        """End any session of a stopped domain that reads this file, before the file changes."""
         for uuid, found in tuple(self._read.items()):
             if found.boot is None and any(disk.path == path for disk in found.disks):
                 await self._jobs.turns.end(uuid, "one of them is changed")
@@ -148,7 +152,7 @@ class Readings:
         if found.boot is None and check is not None:
             await check(found)
         for disk in found.disks if found.boot is None else ():
-            if any(which(*one) for one in disk.bitmaps.items()):
+            if any(which(*bitmap) for bitmap in disk.bitmaps.items()):
                 await bitmap_files.drop(Path(disk.path), which)
         return found
 
@@ -160,7 +164,7 @@ class Readings:
         def outdated(bitmap: str, whole: bool) -> bool:
             return chain_of(bitmap) == chain and bitmap not in {since, name}
 
-        turn.undo.callback(self._read.pop, uuid, None)  # last: the files are free only then
+        turn.undo.callback(self._read.pop, uuid, None)  # runs last, once the files are released
         try:
             await self._jobs.prepare(uuid, turn)
             found = await self._drop(uuid, bitmap_files.broken, partial(_check_at_rest, since))
@@ -176,10 +180,10 @@ class Readings:
                 began, readers = await self._running(
                     uuid, found, name, since, namings, turn, quiesce=quiesce
                 )
-                await self._drop(uuid, outdated)  # not before: a refusal is to cost no chain
+                await self._drop(uuid, outdated)  # only now, so that a failure preserves the chain
             state = await asyncio.to_thread(self._boot_state, uuid, found)
         except BaseException:
-            await turn.end("it could not begin")  # before anybody else works on the domain
+            await turn.end("it could not begin")  # clean up before releasing the domain's lock
             raise
         self._read[uuid] = found
         self._jobs.turns.begin(uuid, turn)
@@ -195,7 +199,7 @@ class Readings:
             freeze_problem=began.problem,
             root=readers[0],
             volumes={
-                disk.path: one for disk, one in zip(found.disks[1:], readers[1:], strict=True)
+                disk.path: reader for disk, reader in zip(found.disks[1:], readers[1:], strict=True)
             },
             boot_state=state,
             wanted=turn.wanted,
@@ -241,12 +245,14 @@ class Readings:
 
         async def link(disk: SeenDisk, export: str, context: str) -> Nbd:
             try:
-                made = Nbd(await asyncio.to_thread(nbd.dial, place.here(place.socket)), disk.path)
+                connection = Nbd(
+                    await asyncio.to_thread(nbd.dial, place.here(place.socket)), disk.path
+                )
             except OSError as error:
                 raise bitmaps.went_off(uuid) from error
-            turn.undo.push_async_callback(made.close)
-            await made.open(export, context)
-            return made
+            turn.undo.push_async_callback(connection.close)
+            await connection.open(export, context)
+            return connection
 
         readers = []
         for disk in found.disks:
@@ -265,10 +271,10 @@ class Readings:
 
 
 async def _check_at_rest(since: str, found: Survey) -> None:
-    """Before any bitmap is written: that can extend a truncated file and hide the damage."""
+    """Check the disks before any bitmap write, which can extend and so mask a truncated file."""
     for disk in found.disks:
         path = Path(disk.path)
-        # An intact bitmap shows that QEMU closed the file in order, and only changes are read.
+        # An intact bitmap shows that QEMU closed the file cleanly, and only changes are read.
         if disk.bitmaps.get(since) and await asyncio.to_thread(_is_long, path):
             continue
         if problem := await find_damage(path):
@@ -283,17 +289,17 @@ def _is_long(path: Path) -> bool:
 
 
 def _namings(found: Survey, since: str, checkpoint: str) -> dict[str, Naming]:
-    """By the disks' names. Blocks."""
+    """Choose which blocks to report for each disk, by target name. Blocks."""
     root, *volumes = found.disks
-    goes_on = root.bitmaps.get(since, False)
-    only_read = [disk.path for disk in volumes if disk.read_only]
-    same = unchanged(found.directory, only_read, since, checkpoint)
-    namings = {root.name: Naming.CHANGED if goes_on else Naming.OWN}
+    incremental = root.bitmaps.get(since, False)
+    read_only = [disk.path for disk in volumes if disk.read_only]
+    same = unchanged(found.directory, read_only, since, checkpoint)
+    namings = {root.name: Naming.CHANGED if incremental else Naming.OWN}
     for disk in volumes:
-        if goes_on and disk.bitmaps.get(since, False):
+        if incremental and disk.bitmaps.get(since, False):
             namings[disk.name] = Naming.CHANGED
         else:
-            namings[disk.name] = Naming.NONE if goes_on and disk.path in same else Naming.DATA
+            namings[disk.name] = Naming.NONE if incremental and disk.path in same else Naming.DATA
     return namings
 
 
@@ -323,11 +329,11 @@ async def _stop(servers: AsyncExitStack) -> None:
     try:
         await servers.aclose()
     except BlixardError as error:
-        _log.warning("at the end of a reading: %s", error)  # what it had read was right
+        _log.warning("at the end of a reading: %s", error)  # the data already read is still valid
 
 
 async def _watch(turn: Turn, link: Nbd, scratch: Path | None) -> None:
-    """End a reading whose QEMU is gone, or whose scratch files are about to fill their disk."""
+    """End a session when QEMU exits or the scratch files are about to fill their file system."""
     if scratch is None:
         await link.lost.wait()
     elif await until_full(scratch, link.lost):

@@ -1,12 +1,12 @@
-"""Addresses that the DHCP server of the network behind ``nat`` keeps for certain guests, and names.
+"""Maintains the DHCP reservations and DNS names of the network behind ``nat``.
 
-Every function blocks and may raise libvirtError; each takes a ``virConnect`` first and is safe to
-repeat. What is kept for a guest is written at its definition, and from there into a file that
-dnsmasq reads: when the network is made, and when a guest is defined, changed, started or removed.
+Every function blocks, may raise libvirtError, and is idempotent. A guest's reservations are stored
+in its mark. They are copied to a file that dnsmasq reads when the network is created, and when a
+guest is defined, changed, started or removed.
 
-libvirt could tell dnsmasq as well (virNetworkUpdate), but takes the network's firewall rules away
-meanwhile: a connection that any guest opens just then is never translated, and hangs. That is done
-only in a network that was made by a version without the file, which runs on until the host boots.
+virNetworkUpdate is avoided because it briefly removes the network's firewall rules: a connection
+that any guest opens at that moment is never translated, and hangs. It is used only for a network
+that an older version created without the file, until the host reboots.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from blixard.vm.libvirt.network_xml import (
     read_network,
 )
 
-# Where libvirt keeps its own files for dnsmasq, which is confined to them on some hosts.
+# libvirt's directory for dnsmasq. On some hosts dnsmasq cannot read files elsewhere.
 DIRECTORY = Path("/var/lib/libvirt/dnsmasq")
 _RUNTIME = Path("/run/libvirt/network")
 
@@ -47,12 +47,12 @@ _turn = threading.Lock()
 
 
 def hosts_file(name: str) -> Path:
-    """The file for a network."""
+    """Return the path of a network's reservations file."""
     return DIRECTORY / f"{name}.blixard"
 
 
 def begin(connect: Any, name: str, owner: str) -> Path:
-    """Write what is kept for the guests of all our domains, for a network that is about to be."""
+    """Write the reservations of all managed domains for a new network, and return the file."""
     file, kept = hosts_file(name), _of_all(connect, owner)
     with _turn:
         _write(file, hosts_text(kept))
@@ -76,9 +76,9 @@ def _of_all(connect: Any, owner: str) -> dict[str, str]:
 def keep(
     connect: Any, name: str, owner: str, wanted: Mapping[str, str], gone: Collection[str] = ()
 ) -> None:
-    """Have a network keep these addresses, by MAC, and none for the MACs that are `gone`.
+    """Reserve the `wanted` addresses, by MAC, and release those of the MACs in `gone`.
 
-    Nothing is done where there is no such network of ours: it is made with what it has to keep.
+    Does nothing if this backend has no such network. A new network starts with all reservations.
     """
     if not (wanted or gone):
         return
@@ -87,7 +87,7 @@ def keep(
             with _turn:
                 _keep(connect, connect.networkLookupByName(name), owner, wanted, gone)
     except libvirt.libvirtError as error:
-        if not (is_no_network(error) or is_wrong_state(error)):  # it ended just now
+        if not (is_no_network(error) or is_wrong_state(error)):  # the network just stopped
             raise
 
 
@@ -99,7 +99,7 @@ def _keep(
         return
     file, kept = Path(found.hosts_file), found.kept
     if found.hosts_file:
-        if not file.exists():  # somebody has tidied up
+        if not file.exists():  # the file was deleted externally
             _write(file, hosts_text(_of_all(connect, owner)))
         kept = read_hosts(file.read_text())
     wanted = {mac: ip for mac, ip in wanted.items() if is_guests(found.subnet, ip)}
@@ -116,13 +116,13 @@ def _keep(
 
 
 def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, str]) -> None:
-    """Have a network of ours answer for these names, by address; without any it has no file."""
+    """Set a managed network's DNS names, by address. Without names, remove the file."""
     try:
         if name not in connect.listNetworks():
             return
         found = read_network(connect.networkLookupByName(name).XMLDesc())
     except libvirt.libvirtError as error:
-        if is_no_network(error) or is_wrong_state(error):  # it ended just now
+        if is_no_network(error) or is_wrong_state(error):  # the network just stopped
             return
         raise
     if found.owner != owner or not found.names_file:
@@ -142,23 +142,21 @@ def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, st
 
 
 def _write(file: Path, text: str) -> None:
-    """Replace the file as a whole. It need not outlive the host's uptime, and neither does the
-    network.
-    """
+    """Replace the file atomically. No fsync: like the network, it need not survive a reboot."""
     partial = partial_path(file)
     try:
-        if not file.parent.exists():  # libvirt makes it with the host's first network
+        if not file.parent.exists():  # libvirt creates it with the host's first network
             file.parent.mkdir(exist_ok=True)
-            file.parent.chmod(0o755)  # as libvirt does, whatever the umask: dnsmasq is nobody
+            file.parent.chmod(0o755)  # as libvirt does, whatever the umask: dnsmasq runs as nobody
         partial.write_text(text)
-        partial.chmod(0o644)  # dnsmasq is nobody
+        partial.chmod(0o644)  # dnsmasq runs as nobody
         partial.replace(file)
     except OSError as error:
         raise translate_os_error(error, "keeping addresses for guests") from error
 
 
 def _have_read(name: str) -> None:
-    """Tell the network's dnsmasq to read its files anew, as libvirt does."""
+    """Signal the network's dnsmasq to reload its files, as libvirt does."""
     try:
         pid = int((_RUNTIME / f"{name}.pid").read_text())
         if f"/{name}.conf\0".encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
@@ -168,7 +166,7 @@ def _have_read(name: str) -> None:
 
 
 def _update(network: Any, kept: Mapping[str, str], left: Mapping[str, str]) -> None:
-    """In as few calls as possible: who has leased an address already need not be kept it."""
+    """Apply the changes in as few calls as possible, skipping addresses already leased."""
     leased = {lease["mac"]: lease["ipaddr"] for lease in network.DHCPLeases()}
     for mac, ip in kept.items():
         if left.get(mac) != ip:

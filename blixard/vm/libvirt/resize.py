@@ -1,4 +1,4 @@
-"""CPUs and memory of a guest that runs. Every function blocks and may raise libvirtError."""
+"""Resizes a running guest's vCPUs and memory. Blocks, and may raise libvirtError."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ KIB_PER_MIB = 1024
 
 
 def resize(running: Any, live: Definition, domain: Domain) -> None:
-    """Bring a running guest's CPUs and memory to what is wanted, within what it was started with.
+    """Set a running guest's vCPUs and memory, within the limits that it booted with.
 
-    CPUs are only added: a guest gives none back unless it wants to, and libvirt waits for that.
-    The balloon is told its size each time, since it may be on its way to another one.
+    vCPUs are only added, because removal needs the guest's cooperation and libvirt waits for it.
+    The balloon target is always set, because the balloon may be moving toward another size.
 
-    :param live: what libvirt says of the running guest.
+    :param live: the running guest's live definition.
     """
     vcpus = min(domain.vcpus, live.max_vcpus)
     if domain.max_vcpus and vcpus > live.vcpus:

@@ -1,4 +1,4 @@
-"""Memories that libvirt saved, with which a domain goes on at its next start."""
+"""Finds libvirt's managed save files, from which a domain resumes at its next start."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from pathlib import Path
 from typing import Any
 
 SAVES = Path("/var/lib/libvirt/qemu/save")
-"""Where the system's libvirtd keeps them. It has no call to read one."""
+"""The system libvirtd's directory for managed save files. libvirt has no call to read one."""
 
 
 def file_of(name: str, saves: Path = SAVES) -> Path:
-    """The memory of the domain with this name, whether it is there or not."""
+    """Return the path of the named domain's managed save file, which need not exist."""
     return saves / f"{name}.save"
 
 
 def is_saved(domain: Any) -> bool:
-    """Whether a domain that is off has one. Blocks, and may raise libvirtError.
+    """Return whether a stopped domain has a managed save. Blocks; may raise libvirtError.
 
-    libvirt goes on with one that came from another host, but tells of it only after its own next
-    start: so the file is looked for too.
+    The file is checked too: libvirt resumes from a file that came from another host, but reports it
+    only after libvirtd has restarted.
     """
     return bool(domain.hasManagedSaveImage()) or file_of(domain.name(), SAVES).exists()

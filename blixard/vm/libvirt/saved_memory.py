@@ -14,7 +14,7 @@ from blixard.vm.libvirt.lookup import our_domain
 
 
 async def erase(guests: Apart, uuid: str, owner: str, path: str = "") -> None:
-    """Erase it in a volume, or in the root disk. Does nothing unless the guest has that disk open.
+    """Erase saved memory in a volume or the root disk, if the guest has that disk open.
 
     Each command is a call of its own, because gigabytes would exceed the time limit of one call.
     """
@@ -33,7 +33,7 @@ async def erase(guests: Apart, uuid: str, owner: str, path: str = "") -> None:
 
 
 def _qemu_io(connect: Any, /, *, uuid: str, owner: str, node: str, command: str) -> None:
-    """Only the guest's own device has the permission to write to the disk."""
+    """Run a qemu-io command through the guest's device, which alone has write permission."""
     domain = our_domain(connect, uuid, owner)
     for block in ask_qemu(domain, "query-block"):
         if block.get("inserted", {}).get("node-name") == node:

@@ -1,6 +1,6 @@
-"""The files that keep what a guest overwrites while its disks are read, and the room for them.
+"""Creates and monitors the scratch files that preserve blocks overwritten during a read.
 
-A guest's write fails where the old block cannot be kept, so a reading ends before that.
+A guest's write fails if the old block cannot be preserved, so a session ends before space runs out.
 """
 
 from __future__ import annotations
@@ -18,14 +18,16 @@ from blixard.vm.libvirt.pulling import Place
 from blixard.vm.qemu_img import create_qcow2_in
 
 LAST_BYTES = 1 << 30
-"""Scratch files leave so much of their file system free, or a quarter of a small one. It is usually
-the root file system, which the journal and the Raft log need too."""
+"""The space that scratch files leave free, or a quarter of a small file system.
+
+This is usually the root file system, which the journal and the Raft log need too.
+"""
 LOOK_SECONDS = 0.1
 _LOOKS_AHEAD = 10
 
 
 async def make_scratch_files(found: Survey, place: Place) -> None:
-    """Raises RESOURCE_EXHAUSTED without room, CONFLICT where the guest has gone off."""
+    """Create the files. Raises RESOURCE_EXHAUSTED without space, CONFLICT if the guest stopped."""
     directory = place.here(place.directory)
     try:
         if (lacking := -await asyncio.to_thread(_spare_bytes, directory)) > 0:
@@ -43,32 +45,32 @@ async def make_scratch_files(found: Survey, place: Place) -> None:
 
 
 async def until_full(directory: Path, over: asyncio.Event) -> bool:
-    """Wait until the room is about to be used up; False where it is `over` before."""
+    """Wait until space is about to run out and return True; False if `over` is set first."""
     spare: deque[int] = deque(maxlen=_LOOKS_AHEAD)
     while not over.is_set():
         try:
             spare.append(await asyncio.to_thread(_spare_bytes, directory))
         except FileNotFoundError:
             break
-        if spare[-1] < max(0, spare[0] - spare[-1]):  # at this rate, within as many looks again
+        if spare[-1] < max(0, spare[0] - spare[-1]):  # at this rate, full within one more window
             return True
-        await asyncio.sleep(LOOK_SECONDS)  # a file system announces nothing
+        await asyncio.sleep(LOOK_SECONDS)  # file systems have no free-space events
     return False
 
 
 async def _make(path: Path, size_bytes: int) -> None:
-    """By descriptor alone: the directory is the guest's process's, which could put links there."""
+    """Create a file through its descriptor only, since QEMU could plant links in the directory."""
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     fd = await in_thread(lambda: os.open(path, flags, PRIVATE_MODE), undo=os.close)
     try:
         await create_qcow2_in(fd, path, size_bytes)
-        guests = await asyncio.to_thread(path.parent.stat)
-        os.fchown(fd, guests.st_uid, guests.st_gid)
+        directory_stat = await asyncio.to_thread(path.parent.stat)
+        os.fchown(fd, directory_stat.st_uid, directory_stat.st_gid)
     finally:
         os.close(fd)
 
 
 def _spare_bytes(directory: Path) -> int:
-    """Less than none where the last bytes are touched."""
-    room = os.statvfs(directory)
-    return room.f_bavail * room.f_frsize - min(LAST_BYTES, room.f_blocks * room.f_frsize // 4)
+    """Return the free space above the reserve; negative if the reserve is being used."""
+    stats = os.statvfs(directory)
+    return stats.f_bavail * stats.f_frsize - min(LAST_BYTES, stats.f_blocks * stats.f_frsize // 4)

@@ -1,7 +1,7 @@
-"""What a definition gives its guest, in a few words that are kept in our mark. Pure.
+"""Summarizes a definition's hardware in the mark, to detect drift. No I/O.
 
-libvirt rewrites a definition in its own form, so that it cannot be compared with what was
-defined. These words are the same before and after, and tell what somebody else has changed.
+libvirt normalizes a definition, so its XML cannot be compared with the XML that was defined. This
+summary is the same before and after normalization.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from xml.etree.ElementTree import Element
 
-# https://libvirt.org/formatdomain.html#memory-allocation: in KiB where nothing is said.
+# https://libvirt.org/formatdomain.html#memory-allocation: the default unit is KiB.
 _BYTES = {
     **{"b": 1, "bytes": 1, "KiB": 2**10, "k": 2**10},
     **{"MiB": 2**20, "M": 2**20, "GiB": 2**30, "G": 2**30, "TiB": 2**40, "T": 2**40},
@@ -17,25 +17,25 @@ _BYTES = {
 
 
 def shape(domain: Element) -> dict[str, str]:
-    """Memory in KiB (largest and current), vCPUs (all and online), disks and cards."""
+    """Return memory in KiB (maximum and current), vCPUs (all and online), disks and NICs."""
     memory = domain.find("memory")
     current = domain.find("currentMemory")
     current = memory if current is None else current
     vcpus = domain.find("vcpu")
-    most = "" if vcpus is None else vcpus.text or ""
-    online = most if vcpus is None else vcpus.get("current", most)
+    maximum = "" if vcpus is None else vcpus.text or ""
+    online = maximum if vcpus is None else vcpus.get("current", maximum)
     return {
         "memory": f"{_kib(memory)} {_kib(current)}",
-        "vcpus": f"{most} {online}",
+        "vcpus": f"{maximum} {online}",
         "disks": _each(domain, "devices/disk/target", "dev"),
         "cards": _each(domain, "devices/interface/mac", "address"),
     }
 
 
 def changed(mark: Mapping[str, str], domain: Element) -> tuple[str, ...]:
-    """What is not as the mark says; nothing of what an older mark does not say."""
+    """Return the parts that differ from the mark, skipping parts that an older mark lacks."""
     now = shape(domain)
-    return tuple(word for word in now if word in mark and mark[word] != now[word])
+    return tuple(part for part in now if part in mark and mark[part] != now[part])
 
 
 def _kib(memory: Element | None) -> str:

@@ -1,4 +1,4 @@
-"""The snapshot part of the libvirt backend: each call in the domain's turn."""
+"""Implements the libvirt backend's snapshot operations, serialized per domain."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.vm.snapshots import SeenSnapshot, check_order, check_snapshot
 
 
 class SnapshotCalls:
-    """A base of LibvirtBackend, which sets the attributes."""
+    """A mixin of LibvirtBackend, which sets the attributes."""
 
     _connection: Connection
     _guests: Apart
@@ -29,8 +29,8 @@ class SnapshotCalls:
     _networks: NetworkTable
 
     async def snapshots(self, uuid: str) -> tuple[SeenSnapshot, ...]:
-        list_them = partial(snapshots.snapshots, uuid=check_uuid(uuid), owner=self._owner)
-        return await self._connection.call(f"list the snapshots of domain {uuid}", list_them)
+        list_snapshots = partial(snapshots.snapshots, uuid=check_uuid(uuid), owner=self._owner)
+        return await self._connection.call(f"list the snapshots of domain {uuid}", list_snapshots)
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
         act = partial(snapshots.create, name=check_snapshot(name), description=description)
@@ -65,5 +65,5 @@ class SnapshotCalls:
                 await self.jobs.make_way(uuid, "a snapshot is taken or deleted")
             await self._memories.call(operation, act, timeout_seconds=snapshots.TIMEOUT_SECONDS)
 
-        # A daemon that ends does not wait for it: libvirtd finishes it, and the next one sees that.
+        # A stopping daemon does not wait: libvirtd finishes, and the next daemon sees the result.
         await self._serial.run(uuid, in_its_turn(), cut=True)

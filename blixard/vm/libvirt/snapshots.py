@@ -1,9 +1,10 @@
-"""Snapshots of domains over an open connection. Every function blocks and may raise
-libvirtError; each takes a ``virConnect`` first and is safe to repeat.
+"""Creates, deletes and reverts to snapshots over an open connection.
 
-They are internal ones: QEMU keeps them in the qcow2 files that the guest can write, libvirt
-keeps the domain's definition with each. Disks that are only read, such as the seed, are left
-out. Source: https://libvirt.org/formatsnapshot.html.
+Functions that take a ``virConnect`` block, may raise libvirtError, and are safe to repeat.
+
+Snapshots are internal: QEMU stores them in the guest's writable qcow2 files, and libvirt stores the
+domain's definition with each. Read-only disks, such as the seed, are excluded. Source:
+https://libvirt.org/formatsnapshot.html.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from blixard.vm.network_table import NetworkTable
 from blixard.vm.snapshots import SeenSnapshot
 
 TIMEOUT_SECONDS = 3600.0
-"""A guest's memory goes to disk and comes back: hundreds of gigabytes on a slow disk."""
+"""Long enough to save or restore hundreds of gigabytes of guest memory on a slow disk."""
 
 MIB = 1024 * 1024
 
@@ -39,28 +40,28 @@ _REFUSALS = {libvirt.VIR_ERR_OPERATION_UNSUPPORTED, libvirt.VIR_ERR_CONFIG_UNSUP
 
 
 def snapshots(connect: Any, /, *, uuid: str, owner: str) -> tuple[SeenSnapshot, ...]:
-    """The domain's snapshots, by name."""
+    """Return the domain's snapshots, sorted by name."""
     domain = our_domain(connect, uuid, owner)
     return read(domain.listAllSnapshots())
 
 
 def read(listed: Iterable[Any]) -> tuple[SeenSnapshot, ...]:
-    """What there is to know of ``virDomainSnapshot`` objects, by name.
+    """Parse ``virDomainSnapshot`` objects and sort them by name.
 
-    One that somebody has removed since it was listed is left out.
+    A snapshot that was deleted after the listing is omitted.
     """
     found = []
-    for each in listed:
+    for snapshot in listed:
         try:
-            found.append(_seen(each.getXMLDesc()))
+            found.append(_seen(snapshot.getXMLDesc()))
         except libvirt.libvirtError as error:
             if not is_no_snapshot(error):
                 raise
-    return tuple(sorted(found, key=lambda one: one.name))
+    return tuple(sorted(found, key=lambda seen: seen.name))
 
 
 def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: str) -> None:
-    """Take a snapshot. libvirt waits for another job on the domain, so it may be there by then."""
+    """Take a snapshot, unless it exists or an earlier job on the domain creates it first."""
     domain = our_domain(connect, uuid, owner)
     if _find(domain, name) is not None:
         return
@@ -93,7 +94,7 @@ def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
 
 
 def note_revert(connect: Any, /, *, uuid: str, owner: str, order: int) -> None:
-    """Note the order at the persistent definition, which the revert replaces."""
+    """Record the request number in the persistent definition, which the revert replaces."""
     our_domain(connect, uuid, owner).setMetadata(
         libvirt.VIR_DOMAIN_METADATA_ELEMENT,
         revert_xml(order),
@@ -113,10 +114,10 @@ def revert(
     run: bool | None,
     networks: NetworkTable,
 ) -> None:
-    """Take the domain back. What a guest goes on with is made sure of as before a start.
+    """Revert the domain to a snapshot, first preparing its networks as for a start.
 
-    FORCE allows what libvirt asks to be sure of: a running guest is ended, and one whose
-    definition has changed since gets the one that it had.
+    FORCE permits the steps that libvirt considers risky: ending a running guest, and replacing a
+    definition that has changed since the snapshot.
     """
     domain = our_domain(connect, uuid, owner)
     snapshot = _find(domain, name)
@@ -135,14 +136,14 @@ def revert(
         )
         flags |= running if run else paused
     if is_saved(domain):
-        # It belongs to the disk as it is now: with the older one it would wreck the file systems.
+        # The saved memory matches the current disk and would corrupt the reverted file systems.
         domain.managedSaveRemove()
     domain.revertToSnapshot(snapshot, flags)
 
 
 def cards_in_memory(xml: str) -> tuple[Card, ...]:
-    """The cards of the guest whose memory a snapshot holds; none where it was off. Pure."""
-    root = fromstring(xml)  # noqa: S314 - as in _seen
+    """Return the NICs of the guest whose memory a snapshot holds; none if it was off. No I/O."""
+    root = fromstring(xml)  # noqa: S314 - see _parsed
     domain = root.find("domain")
     if domain is None or root.findtext("state", "") not in _POWERS:
         return ()
@@ -150,7 +151,7 @@ def cards_in_memory(xml: str) -> tuple[Card, ...]:
 
 
 def _pin(domain: Any, snapshot: Any) -> None:
-    """Redefine a snapshot with memory whose guest had been given CPUs, so that QEMU can load it."""
+    """Redefine a memory snapshot that has hot-plugged vCPUs, so that QEMU can load it."""
     root = _parsed(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")
     if _powered(root) is Power.STOPPED or definition is None or not pin_added_vcpus(definition):
@@ -162,7 +163,7 @@ def _pin(domain: Any, snapshot: Any) -> None:
 
 
 def _parsed(xml: str) -> Element:
-    # S314 warns of hostile XML; this is libvirtd's answer, and libvirtd is root here.
+    # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
     return fromstring(xml)  # noqa: S314
 
 
@@ -174,7 +175,7 @@ def _xml(name: str, description: str) -> str:
     root = Element("domainsnapshot")
     SubElement(root, "name").text = name
     if description:
-        # XML cannot hold every character that the record keeps.
+        # XML cannot represent every character that the VM's record allows.
         shown = "".join(char if char.isprintable() else "?" for char in description)
         SubElement(root, "description").text = shown
     return tostring(root, encoding="unicode")
@@ -199,9 +200,9 @@ def _find(domain: Any, name: str) -> Any:
 
 
 def _check_space(domain: Any) -> None:
-    """Raises RESOURCE_EXHAUSTED where the memory in use does not fit on the disk beside it.
+    """Raise RESOURCE_EXHAUSTED if the guest's resident memory does not fit on the file system.
 
-    Asked first, since the attempt would fill the disk, and every guest on it would stand still.
+    This is checked first, because a failed attempt would fill the disk and pause every guest on it.
     """
     if not domain.isActive():
         return
@@ -209,7 +210,7 @@ def _check_space(domain: Any) -> None:
     try:
         memory = min(memory, domain.memoryStats().get("rss", 0) * 1024)
     except libvirt.libvirtError as error:
-        if not is_wrong_state(error):  # it went off while we looked
+        if not is_wrong_state(error):  # the guest may just have stopped
             raise
         return
     free = _free_bytes(domain)
@@ -224,7 +225,7 @@ def _free_bytes(domain: Any) -> int | None:
     try:
         found = os.statvfs(definition.disk_path)
     except OSError:
-        return None  # what is wrong with it is said where it is used
+        return None  # the problem is reported when the disk is used
     return found.f_bavail * found.f_frsize
 
 
@@ -236,9 +237,9 @@ def _no_room(free: int, memory: int) -> BlixardError:
 
 
 def _explain(domain: Any, error: libvirt.libvirtError) -> None:
-    """Raises in place of libvirt's error one that says what is in the way, where that is known."""
+    """Raise a clearer error in place of libvirt's if the cause is known."""
     if error.get_error_code() in _FAILURES and domain.isActive():
-        # Each version of QEMU says it in other words, and "Input/output error" of a full disk too.
+        # QEMU's message for a full disk varies by version, and may be "Input/output error".
         free, memory = _free_bytes(domain), domain.maxMemory() * 1024
         if free is not None and free < memory:
             raise _no_room(free, memory) from error

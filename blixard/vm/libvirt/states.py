@@ -1,4 +1,4 @@
-"""libvirt's domain states and reasons in the contract's words."""
+"""Translates libvirt's domain states and reasons to the backend's DomainState."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ _STATES = {
 }
 
 ARRIVING = frozenset({libvirt.VIR_DOMAIN_PAUSED_MIGRATION, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP})
-"""Why a guest is paused that comes from another host and is not here whole."""
+"""The pause reasons of an incoming guest that has not fully arrived."""
 
-# FAILED and CRASHED: qemu went away by itself, or on_crash ended it; DAEMON: libvirtd found it
-# gone when it came back.
+# FAILED and CRASHED: QEMU exited unexpectedly, or on_crash ended it. DAEMON: QEMU was gone when
+# libvirtd restarted.
 _FAILURES = {
     libvirt.VIR_DOMAIN_SHUTOFF_FAILED: "its process ended unexpectedly or could not be started",
     libvirt.VIR_DOMAIN_SHUTOFF_DAEMON: "its process was gone when libvirtd came back",
@@ -55,10 +55,10 @@ _DISK_ERRORS = {
 
 
 def domain_state(state: int, reason: int) -> tuple[DomainState, str]:
-    """The state and the reason for it (empty when there is nothing to say).
+    """Return the state and its reason, which may be empty.
 
-    After a restart of libvirtd the reason of a domain that was already off is lost, and a failed
-    one is stopped here: whoever reports it keeps what was seen before.
+    A restart of libvirtd loses the reason of a domain that was already off, so a failed domain then
+    appears as stopped. The caller must remember the earlier state.
     """
     if state == libvirt.VIR_DOMAIN_SHUTOFF:
         if reason in _FAILURES:
@@ -72,7 +72,7 @@ def domain_state(state: int, reason: int) -> tuple[DomainState, str]:
 
 
 def disk_error_reason(errors: dict[str, int]) -> str:
-    """What ``virDomainGetDiskErrors`` found, for a person: ``vda: no space left ...``."""
+    """Format the result of ``virDomainGetDiskErrors``, as in ``vda: no space left ...``."""
     return ", ".join(
         f"{disk}: {_DISK_ERRORS.get(error, 'error')}" for disk, error in sorted(errors.items())
     )

@@ -1,4 +1,4 @@
-"""Reads a disk that no domain has, through qemu-nbd."""
+"""Reads a disk that is not attached to a domain, through qemu-nbd."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from blixard.vm.libvirt.nbd import Nbd
 from blixard.vm.readings import check_part
 
 _TOPMOST = 1
-"""The allocation depth of what the file has itself."""
+"""The allocation depth of blocks stored in the file itself."""
 
 
 @asynccontextmanager
 async def opened(path: Path) -> AsyncIterator[StoredDisk]:
-    """See Checkpoints.read_disk."""
+    """Implement Checkpoints.read_disk."""
     contexts = (nbd.ALLOCATION, nbd.DEPTH)
     async with nbd_files.served(path, contexts, "--read-only", "--allocation-depth") as links:
         yield _Disk(*links)

@@ -1,7 +1,7 @@
-"""Threads for calls that block, which may be left behind when a call never returns.
+"""Runs blocking calls in daemon threads, which can be abandoned if a call never returns.
 
-The standard executor joins its threads at interpreter exit, so one call into a hung libvirtd
-would keep the daemon from ending. These are daemon threads.
+The standard executor joins its threads at interpreter exit, so one call into a hung libvirtd would
+keep the daemon from exiting.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ T = TypeVar("T")
 class CallThreads:
     """A fixed number of threads that take calls from one queue, in order.
 
-    :param count: how many calls may block at once; further ones wait.
+    :param count: the maximum number of concurrent calls; further calls wait.
     """
 
     def __init__(self, name: str, count: int) -> None:
@@ -30,7 +30,7 @@ class CallThreads:
             threading.Thread(target=self._serve, name=f"{name}-{index}", daemon=True).start()
 
     def submit(self, function: Callable[[], T]) -> Future[T]:
-        """Run the function; a future cancelled before its turn is skipped."""
+        """Queue the function. It is skipped if the future is cancelled before it starts."""
         future: Future[T] = Future()
         self._queue.put((future, function))
         return future
@@ -51,5 +51,5 @@ class CallThreads:
                 future.set_exception(error)
             else:
                 future.set_result(result)
-            # Neither the result nor the call may live on until the next one comes.
+            # Release the call and its result now, and not when the next call arrives.
             del item, future, function

@@ -1,7 +1,7 @@
-"""The state of guests' TPMs, which libvirt keeps in a place of its own. Every function blocks.
+"""Manages guests' TPM state in libvirt's swtpm directory. Every function blocks.
 
-libvirt 9.0 has no call to read or set it, and no way to name another place. A state that comes with
-a VM waits among the VM's files (``VmFiles.tpm_state``) until its domain is defined.
+libvirt 9.0 has no call to read or set the state, and no option for another location. State that
+arrives with a VM stays in the VM's directory (``VmFiles.tpm_state``) until the domain is defined.
 """
 
 from __future__ import annotations
@@ -21,17 +21,19 @@ from blixard.vm.files import (
 from blixard.vm.layout import VmFiles
 
 STATES = Path("/var/lib/libvirt/swtpm")
-"""Where the system's libvirtd keeps them, by the domain's UUID."""
+"""The system libvirtd's directory for TPM state, with a subdirectory per domain UUID."""
 
 
 def file_of(uuid: str, states: Path = STATES) -> Path:
-    """All that a TPM 2.0 keeps while it is off, whether it is there or not."""
+    """Return the path of a domain's persistent TPM 2.0 state, which need not exist."""
     return states / uuid / "tpm2" / "tpm2-00.permall"
 
 
 def prepare(domain: Domain, states: Path) -> None:
-    """Put the state that came with a domain where libvirt looks; it gives the file to swtpm's user
-    at each start. Raises FAILED_PRECONDITION where the host cannot emulate a TPM.
+    """Move TPM state that arrived with a domain to libvirt's directory.
+
+    libvirt gives the file to swtpm's user at each start. Raises FAILED_PRECONDITION if the host
+    cannot emulate a TPM.
     """
     if not domain.tpm:
         return
@@ -50,13 +52,14 @@ def prepare(domain: Domain, states: Path) -> None:
         place.parent.chmod(0o700)
         write_private(place, brought.read_bytes())
         brought.unlink()
-        fsync_path(brought.parent)  # or it would come again, over what the guest has stored since
+        # Else a crash could bring the file back, to overwrite newer state.
+        fsync_path(brought.parent)
     except OSError as error:
         raise translate_os_error(error, "putting the TPM's state in place") from error
 
 
 def remove(uuid: str, states: Path) -> None:
-    """Forget the state of a domain that is gone from this host; ok if there is none."""
+    """Remove the TPM state, if any, of a domain that has left this host."""
     try:
         remove_directory(states / uuid)
     except OSError as error:

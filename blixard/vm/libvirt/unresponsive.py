@@ -24,7 +24,7 @@ _POLL_SECONDS = 0.02
 
 
 def why_unresponsive(domain: Any) -> str:
-    """Why a virDomain's QEMU does not respond; '' if it does, or if the domain is off."""
+    """Return why a virDomain's QEMU does not respond; '' if it does, or if the domain is off."""
     pid = pid_of(domain.name(), domain.UUIDString())
     if pid is not None and is_halted(pid):
         return "its QEMU process is stopped (SIGSTOP)"
@@ -37,13 +37,13 @@ def why_unresponsive(domain: Any) -> str:
 
 
 def check(connect: Any, /, *, uuid: str, owner: str) -> str:
-    """`why_unresponsive` for a domain of this node by its UUID; '' if there is none."""
+    """Return `why_unresponsive` for a managed domain by its UUID; '' if there is none."""
     found = look_up(connect, uuid, owner)
     return "" if found is None or found.mark is None else why_unresponsive(found.domain)
 
 
 def _busy_seconds(domain: Any) -> float:
-    """For how long libvirt has been unable to take a command for the domain; 0 if it can."""
+    """Return how long libvirt has been unable to take a command for the domain; 0 if it can."""
     try:
         control, _, milliseconds = domain.controlInfo()
     except libvirt.libvirtError as error:

@@ -1,4 +1,4 @@
-"""Asking a libvirtd for its version and its hypervisor's, once and without holding on."""
+"""Queries the versions of libvirtd and its hypervisor over a short-lived connection."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from blixard.vm.libvirt.errors import translate
 
 
 def versions(uri: str) -> tuple[str, str]:
-    """(libvirt's version, the hypervisor's name and version). Blocking.
+    """Return libvirt's version, and the hypervisor's name and version. Blocking.
 
-    :raises BlixardError: where the connection cannot be had.
+    :raises BlixardError: if the connection fails.
     """
-    # The library prints what it also raises.
+    # Keep libvirt from printing the errors that it also raises.
     libvirt.registerErrorHandler(lambda _, __: None, None)
     try:
         connect = libvirt.openReadOnly(uri)
@@ -27,5 +27,5 @@ def versions(uri: str) -> tuple[str, str]:
 
 
 def dotted(number: int) -> str:
-    """libvirt's number of a version as text: 9000000 is 9.0.0."""
+    """Format a libvirt version number: 9000000 is 9.0.0."""
     return f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"
