@@ -1,8 +1,8 @@
-"""Takes from this process what it does not need, once and for all (capabilities(7), landlock(7)).
+"""Permanently drops the privileges of the current process (capabilities(7), landlock(7)).
 
-What is left: to write below one directory, if any, to read the programs' own files, and to use the
-network. Where the kernel has no Landlock, or the service manager refuses it, the files stay open to
-it as to any process of its user without capabilities.
+The process can still write below at most one directory, read Python and system libraries, and use
+the network. If the kernel lacks Landlock or the service manager blocks it, the process keeps the
+file access that any process of its user has without capabilities.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from enum import IntFlag
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.syscall.restype = ctypes.c_long
 
-# linux/prctl.h, linux/capability.h; the system calls' numbers are the same on all architectures.
+# From linux/prctl.h and linux/capability.h. The system call numbers match on all architectures.
 _PR_SET_NO_NEW_PRIVS = 38
 _CAPABILITY_VERSION_3 = 0x20080522
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
@@ -25,7 +25,7 @@ _RULE_PATH_BENEATH = 1
 
 
 class Access(IntFlag):
-    """What Landlock can forbid to do with files (linux/landlock.h)."""
+    """File access rights that Landlock can restrict (linux/landlock.h)."""
 
     EXECUTE = 1 << 0
     WRITE_FILE = 1 << 1
@@ -40,8 +40,8 @@ class Access(IntFlag):
     MAKE_FIFO = 1 << 10
     MAKE_BLOCK = 1 << 11
     MAKE_SYM = 1 << 12
-    REFER = 1 << 13  # the second version of its interface
-    TRUNCATE = 1 << 14  # the third
+    REFER = 1 << 13  # since Landlock ABI version 2
+    TRUNCATE = 1 << 14  # since Landlock ABI version 3
 
 
 _READ = Access.READ_FILE | Access.READ_DIR
@@ -63,11 +63,11 @@ class _CapabilityHeader(ctypes.Structure):
 
 
 def confine(writable: str = "") -> bool:
-    """Give up everything else. To be called before there is a second thread.
+    """Drop all capabilities and restrict file access. Call this before starting any thread.
 
     :param writable: the directory below which files may be changed; '' for none.
-    :returns: whether Landlock holds as well.
-    :raises OSError: where the capabilities cannot be given up.
+    :returns: whether the Landlock restrictions are in effect.
+    :raises OSError: if the capabilities cannot be dropped.
     """
     _call(_libc.prctl, _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     header = _CapabilityHeader(_CAPABILITY_VERSION_3, 0)
@@ -77,7 +77,7 @@ def confine(writable: str = "") -> bool:
 
 def _restrict_files(writable: str, readable: Iterable[str]) -> bool:
     version = _libc.syscall(_CREATE_RULESET, None, 0, _CREATE_RULESET_VERSION)
-    if version < 2:  # with the first one, no file could be moved to another directory
+    if version < 2:  # ABI version 1 forbids moving any file to another directory
         return False
     handled = ~Access(0) if version >= 3 else ~Access.TRUNCATE
     attributes = _Ruleset(handled)

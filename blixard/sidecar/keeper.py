@@ -1,4 +1,4 @@
-"""Keeps a sidecar running for as long as there is something for it to do."""
+"""Starts a sidecar on demand and stops the sidecar when it is idle."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ Heard = TypeVar("Heard")
 Answered = TypeVar("Answered", bound=Answer)
 
 REST_SECONDS = 30.0
-"""So long after somebody was promised something, a sidecar is kept whatever it says. It is as long
-as a ticket opens a lane."""
+"""Minimum time that a sidecar is kept after `Keeper.needed`, even if the sidecar reports `Idle`.
+This equals the lifetime of a data channel ticket, so that an issued ticket stays usable."""
 
 _log = structlog.get_logger(__name__)
 
 
 class Keeper(Generic[Heard]):
-    """One sidecar of a kind at a time, started when it is first needed.
+    """Supervises at most one sidecar of a given kind, which is started on first use.
 
-    :param start: starts one. :raises BlixardError: when there can be none.
-    :param heard: takes what it says, but for answers to `ask`.
-    :param died: told of one that has ended and was not let go.
-    :param on_failure: hears of a defect.
+    :param start: starts the sidecar; raises BlixardError if that fails.
+    :param heard: receives each message from the sidecar, except `Answer` and `Idle`.
+    :param died: called when a sidecar exits without having been asked to.
+    :param on_failure: receives unexpected exceptions from the background task.
     """
 
     def __init__(
@@ -59,20 +59,20 @@ class Keeper(Generic[Heard]):
 
     @property
     def running(self) -> Sidecar[Heard] | None:
-        """The sidecar, if there is one now."""
+        """The running sidecar, or None."""
         return self._process
 
     async def needed(self) -> Sidecar[Heard]:
-        """The sidecar, started where there is none.
+        """Return the sidecar, starting it first if necessary.
 
-        :raises BlixardError: when there can be none.
+        :raises BlixardError: if the sidecar cannot be started or the keeper is closed.
         """
         async with self._starting:
             if self._closed:
                 raise BlixardError(Code.UNAVAILABLE, "the node is stopping")
             self._used_at = asyncio.get_running_loop().time()
             if self._process is None:
-                if self._following:  # the one before has the port where lanes are accepted
+                if self._following:  # the previous sidecar still holds the data channel port
                     await asyncio.wait(self._following)
                 self._process = await self._start()
                 work = self._follow(self._process)
@@ -88,10 +88,11 @@ class Keeper(Generic[Heard]):
         expected: type[Answered],
         files: Sequence[socket.socket] = (),
     ) -> Answered:
-        """Say something that is answered. :raises BlixardError: when the sidecar has ended.
+        """Send a request to the sidecar and return the answer.
 
-        :param question: made with the number that the answer has.
-        :param files: as `Sidecar.say` has them.
+        :param question: builds the request from the call number that the answer will carry.
+        :param files: sockets to pass to the sidecar; see `Sidecar.say`.
+        :raises BlixardError: if the sidecar has exited.
         """
         call = next(self._calls)
         answer: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
@@ -107,17 +108,17 @@ class Keeper(Generic[Heard]):
         return answered
 
     async def tell(self, message: Message) -> None:
-        """Have the sidecar know something, if there is one: a new one would know."""
+        """Send an update to the running sidecar, if any. A new sidecar starts up to date."""
         if self._process is not None:
             with suppress(ConnectionError):
                 await self._process.say(message)
 
     def gone(self) -> BlixardError:
-        """What to say of a sidecar that has ended."""
+        """Return the error that reports an exited sidecar."""
         return BlixardError(Code.UNAVAILABLE, f"{self._kind.name} ended", retry_after=1.0)
 
     async def close(self) -> None:
-        """End the sidecar, once it has left in order what it works on."""
+        """Ask the sidecar to shut down cleanly, and wait for its exit."""
         self._closed = True
         async with self._starting:
             if self._process is not None:
@@ -146,7 +147,7 @@ class Keeper(Generic[Heard]):
             self._died(process)
 
     def _rest(self, process: Sidecar[Heard]) -> None:
-        """End a sidecar that has had nothing to do for a while."""
+        """Stop an idle sidecar, unless it was requested within the last `REST_SECONDS`."""
         if asyncio.get_running_loop().time() - self._used_at >= REST_SECONDS:
             process.let_go()
-            self._process = None  # whoever needs one now gets another
+            self._process = None  # the next call of `needed` starts a new sidecar

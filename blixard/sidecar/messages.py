@@ -1,4 +1,4 @@
-"""What the daemon and a sidecar say to each other: a message each packet of a Unix socket."""
+"""Defines the control messages common to all sidecars. Each is one packet on a Unix socket."""
 
 from __future__ import annotations
 
@@ -15,26 +15,29 @@ FILES_MOST = 4
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """What either says."""
+    """Base class of the messages in both directions."""
 
 
 class Answer(Message, frozen=True):
-    """What a sidecar answers to the call of this number; see `Keeper.ask`."""
+    """A sidecar's reply to the request with the same `call` number; see `Keeper.ask`."""
 
     call: int
 
 
 class Idle(Message, frozen=True):
-    """A sidecar has nothing to do for a while now."""
+    """Reports that the sidecar has had no work for some time."""
 
 
 encode = msgspec.msgpack.Encoder().encode
 
 
 def hear(control: socket.socket, decode: Callable[[bytes], T]) -> tuple[T | None, list[int]]:
-    """The daemon's next message, with the files that came along; None when it has ended. Blocks."""
+    """Block until the daemon's next message; return it and the attached file descriptors.
+
+    The message is None if the daemon has closed the socket.
+    """
     try:
         data, files, _, _ = socket.recv_fds(control, MESSAGE_BYTES, FILES_MOST)
-    except ConnectionError:  # it left something unread
+    except ConnectionError:  # the daemon closed the socket with unread messages
         return None, []
     return (decode(data) if data else None), files

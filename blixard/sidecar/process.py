@@ -1,4 +1,4 @@
-"""A sidecar as the daemon has it: a child process and the socket to it."""
+"""Starts a sidecar and provides the daemon's handle to the process and its control socket."""
 
 from __future__ import annotations
 
@@ -22,20 +22,21 @@ Heard = TypeVar("Heard")
 _log = structlog.get_logger(__name__)
 
 ENDING_SECONDS = 45.0
-"""After this it is killed. What arrived of an image is hashed again then."""
+"""How long a sidecar may take to exit before it is killed. After a kill, the received part of an
+image has to be hashed again."""
 ABANDON_SECONDS = 1.0
-"""How long to wait for the end of a sidecar that may hang."""
+"""How long to wait for the exit of a sidecar that may hang."""
 
 
 @dataclass(frozen=True)
 class Kind(Generic[Heard]):
-    """One kind of sidecars.
+    """Describes a kind of sidecar.
 
-    :param module: what is run; it gets the number of its socket to the daemon.
-    :param name: for people.
-    :param heard: reads what it says.
-    :param may_hang: it works on a mount that can block it in the kernel, where even SIGKILL has no
-        effect. Such a sidecar must have nothing to finish: it is abandoned if it does not end.
+    :param module: the Python module to run. Its argument is the control socket's file descriptor.
+    :param name: the name used in log and error messages.
+    :param heard: decodes the messages that the sidecar sends.
+    :param may_hang: the sidecar uses a mount that can block it in the kernel, where even SIGKILL
+        has no effect. Such a sidecar must need no cleanup: it is abandoned if it does not exit.
     """
 
     module: str
@@ -45,9 +46,9 @@ class Kind(Generic[Heard]):
 
 
 class Sidecar(Generic[Heard]):
-    """One running sidecar, made by `start`. It ends when it is let go, or when the daemon ends.
+    """A running sidecar, created by `start`. The process exits on `let_go` or with the daemon.
 
-    `port` is where it accepts lanes; 0: nowhere.
+    `port` is the port on which the sidecar accepts data channels, or 0 if it accepts none.
     """
 
     def __init__(
@@ -66,13 +67,13 @@ class Sidecar(Generic[Heard]):
 
     @property
     def pid(self) -> int:
-        """Its process id."""
+        """The process ID."""
         return self._process.pid
 
     async def say(self, message: Message, files: Sequence[socket.socket] = ()) -> None:
-        """Send a message, with open sockets that the sidecar gets its own copies of.
+        """Send a message. The sidecar receives duplicates of the sockets in `files`.
 
-        :raises ConnectionError: when it has ended.
+        :raises ConnectionError: if the sidecar has exited.
         """
         data, numbers = [encode(message)], [file.fileno() for file in files]
         async with self._writing:
@@ -87,7 +88,10 @@ class Sidecar(Generic[Heard]):
                     return
 
     async def hear(self) -> Heard | None:
-        """Its next message; None when it has ended, also because it was killed for nonsense."""
+        """Return the next message, or None if the sidecar has exited.
+
+        A sidecar that sends an invalid message is killed, and None is returned.
+        """
         try:
             data = await asyncio.get_running_loop().sock_recv(self._control, MESSAGE_BYTES)
         except ConnectionError:
@@ -96,22 +100,22 @@ class Sidecar(Generic[Heard]):
             return None
         try:
             return self.kind.heard.decode(data)
-        except msgspec.MsgspecError as error:  # it reads what strangers send, and may be theirs now
+        except msgspec.MsgspecError as error:  # it parses untrusted input, so may be compromised
             _log.error(f"{self.kind.name} makes no sense: it is killed", why=str(error))
             with suppress(ProcessLookupError):
                 self._process.kill()
             return None
 
     def let_go(self) -> None:
-        """Have it end, once it has left in order what it works on."""
+        """Ask the sidecar to shut down cleanly."""
         self.is_let_go = True
         # A process that is stuck never closes its end, so `hear` must not wait for that.
-        with suppress(OSError):  # it has ended
+        with suppress(OSError):  # the sidecar has already exited
             self._control.shutdown(socket.SHUT_RDWR if self.kind.may_hang else socket.SHUT_WR)
 
     async def ended(self) -> int | None:
-        """Wait for its end: its exit code, or None if it was abandoned."""
-        async with self._writing:  # who waits for room learns first that there will be none
+        """Wait for the sidecar to exit. Return its exit code, or None if it was abandoned."""
+        async with self._writing:  # let a blocked sender fail before the socket is closed
             self._control.close()
         try:
             async with asyncio.timeout(ABANDON_SECONDS if self.kind.may_hang else ENDING_SECONDS):
@@ -130,33 +134,34 @@ async def start(
 ) -> Sidecar[Heard]:
     """Start a sidecar.
 
-    :param begin: what it is told first.
-    :param listening: what it accepts lanes on; the caller closes its own copy.
-    :raises OSError: when there can be no process.
+    :param begin: the first message to send.
+    :param listening: the socket on which the sidecar accepts data channels. The caller closes its
+        own descriptor.
+    :raises OSError: if the process cannot be started.
     """
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    with theirs:
-        ours.setblocking(False)
-        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * MESSAGE_BYTES)
+    daemon_end, sidecar_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with sidecar_end:
+        daemon_end.setblocking(False)
+        daemon_end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * MESSAGE_BYTES)
         try:
             process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", "-m", kind.module, str(theirs.fileno())),
-                pass_fds=[theirs.fileno()],
+                *(sys.executable, "-P", "-m", kind.module, str(sidecar_end.fileno())),
+                pass_fds=[sidecar_end.fileno()],
                 stdin=asyncio.subprocess.DEVNULL,
                 env=_environment(),
                 cwd="/",
             )
             port = 0 if listening is None else listening.getsockname()[1]
-            sidecar = Sidecar(kind, ours, process, port)
+            sidecar = Sidecar(kind, daemon_end, process, port)
             await sidecar.say(begin, [] if listening is None else [listening])
         except BaseException:
-            ours.close()
+            daemon_end.close()
             raise
     return sidecar
 
 
 def _environment() -> dict[str, str]:
-    """Where the program is, and few pools of memory for many threads (mallopt(3))."""
+    """Return the sidecar's environment: the import path and few malloc arenas (mallopt(3))."""
     paths = os.pathsep.join(path for path in sys.path if path)
     return {"PYTHONPATH": paths, "MALLOC_ARENA_MAX": "2", "LANG": "C.UTF-8"}
 
