@@ -1,7 +1,7 @@
-"""Who is at the other end of a lane: each side proves it by its node's certificate.
+"""Authenticates both ends of a data channel by their node certificates.
 
-What a certificate says of its node is compared as text, so that the process that serves lanes
-needs to parse none.
+The node URI in a certificate is compared as text, so the process that serves data channels does
+not need to parse certificates.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from blixard.security.tls import load_pems
 
 IMAGES = "blixard/image-lane/1"
 TUNNELS = "blixard/tunnel/1"
-"""What lanes are for, as ALPN has it. Version 0.10.0 offers ``blixard/image-lane/2`` before
-IMAGES and leaves TLS if that is chosen, so that name must never be used again."""
+"""The ALPN names of the data channel protocols. Version 0.10.0 offers ``blixard/image-lane/2``
+before IMAGES and stops using TLS if that name is chosen, so that name must never be used again."""
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
-    """A member of the cluster, as ``security.node_identity`` has it.
+    """The identity of a cluster node, as defined by `blixard.security.node_identity`.
 
-    :param uri: what its certificate says of it.
-    :param host: the host name of that member alone, which its certificate has too.
+    :param uri: the node URI in the node's certificate.
+    :param host: the host name that is unique to the node, also listed in its certificate.
     """
 
     name: str
@@ -32,7 +32,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Credentials(msgspec.Struct, frozen=True, kw_only=True):
-    """This node's own, in PEM: certificate with chain, its key, and the cluster's CA."""
+    """This node's certificate chain and private key, and the cluster's CA, all in PEM format."""
 
     chain: bytes
     key: bytes
@@ -43,7 +43,7 @@ class Credentials(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Contexts:
-    """The TLS of both sides, with this node's certificate.
+    """The client and server TLS contexts, both presenting this node's certificate.
 
     :param purpose: IMAGES or TUNNELS.
     """
@@ -51,15 +51,15 @@ class Contexts:
     def __init__(self, credentials: Credentials, purpose: str = IMAGES) -> None:
         self.server = _context(ssl.PROTOCOL_TLS_SERVER, credentials, purpose)
         self.server.verify_mode = ssl.CERT_REQUIRED
-        # Each lane needs a ticket of its own, so none is ever resumed.
+        # Each data channel needs its own one-time ticket, so TLS sessions are never resumed.
         self.server.num_tickets = 0
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, credentials, purpose)
 
 
 def uri_of(connection: ssl.SSLSocket) -> str:
-    """What the verified certificate of the other side says of its node; '' where it is no node's.
+    """Return the node URI in the peer's verified certificate, or '' if the peer is not a node.
 
-    A node has exactly one URI.
+    A node certificate has exactly one URI.
     """
     certificate: Any = connection.getpeercert() or {}
     uris = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]

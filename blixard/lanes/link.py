@@ -1,8 +1,8 @@
-"""Frames over a connected socket: TCP, TLS or a Unix socket.
+"""Sends and receives frames over a connected TCP, TLS or Unix socket.
 
-A frame is the length of its header and that of its body (four bytes each, big-endian), the header,
-and the body. A frame of its own says that the connection ends in order, since a plain end of the
-stream is also what a killed process leaves behind.
+A frame consists of the header length and the body length (four bytes each, big-endian), the
+header, and the body. A special end frame marks a clean close, because a killed process also
+produces a plain end of stream.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ from blixard.model.transfer import Carrier
 _LENGTHS = struct.Struct(">II")
 _END = _LENGTHS.pack(2**32 - 1, 0)
 _GOODBYE_SECONDS = 5
-"""What a peer that reads nothing may delay `close`."""
+"""How long `close` waits for a peer that does not read."""
 _LEAST_BYTES = 256 * 1024
 _RECORD_BYTES = 17 * 1024
-"""The longest TLS record, and more (RFC 8446, section 5.2)."""
+"""An upper bound for the length of a TLS record (RFC 8446, section 5.2)."""
 _TCP_INFO = struct.Struct("=120xQ20xI16xQQ")
-"""Of struct tcp_info (linux/tcp.h): bytes_acked, min_rtt, busy_time, rwnd_limited; times in µs."""
+"""From tcp_info (linux/tcp.h): bytes_acked, min_rtt, busy_time, rwnd_limited. Times are in µs."""
 
 
 class SocketLink:
-    """A `Link` over a socket that is connected, and authenticated where that is needed.
+    """A `Link` over a socket that is already connected and, if necessary, authenticated.
 
-    It takes the socket over. Whether a dead peer is noticed is up to the socket: on TCP, set
-    ``SO_KEEPALIVE`` and ``TCP_USER_TIMEOUT``.
+    The link takes ownership of the socket. Detecting a dead peer is left to the socket: for TCP,
+    set ``SO_KEEPALIVE`` and ``TCP_USER_TIMEOUT``.
     """
 
     def __init__(self, connected: socket.socket, peer: str, carrier: Carrier) -> None:
@@ -47,7 +47,7 @@ class SocketLink:
         self._is_tcp = connected.family != socket.AF_UNIX
         self._expected = 1
         self._sent = Taken(0, 0.0)
-        self._using = threading.Lock()  # OpenSSL lets no two threads into one connection
+        self._using = threading.Lock()  # an OpenSSL connection is not thread-safe
         self._sending = threading.Lock()
         self._receiving = threading.Lock()
         self._ending = threading.Lock()
@@ -57,7 +57,7 @@ class SocketLink:
         self._body = memoryview(bytearray())
 
     def send(self, header: bytes, body: bytes | bytearray | memoryview = b"") -> None:
-        """Send one frame; see `Link`. Frames of several threads do not mix."""
+        """Send one frame; see `Link`. Frames from different threads are never interleaved."""
         if len(header) > MAX_HEADER_BYTES or len(body) > MAX_BODY_BYTES:
             raise ValueError(
                 f"a frame has a header of {MAX_HEADER_BYTES} bytes and a body of {MAX_BODY_BYTES} "
@@ -78,7 +78,7 @@ class SocketLink:
             self._sent = Taken(sent.bytes + len(body), sent.seconds + time.monotonic() - begun)
 
     def receive(self) -> tuple[bytes, memoryview] | None:
-        """The next frame; see `Link`."""
+        """Return the next frame; see `Link`."""
         with self._receiving:
             self._check_open()
             self._receive_all(self._lengths)
@@ -87,7 +87,7 @@ class SocketLink:
             header_bytes, body_bytes = _LENGTHS.unpack(self._lengths)
             if header_bytes > MAX_HEADER_BYTES or body_bytes > MAX_BODY_BYTES:
                 raise LinkBroken(f"{self.peer} sent what is no frame")
-            # Most frames are small: room for larger ones is made when the first comes.
+            # Most frames are small, so the buffers grow only on demand.
             if header_bytes > len(self._header):
                 self._header = memoryview(bytearray(header_bytes))
             if body_bytes > len(self._body):
@@ -97,42 +97,42 @@ class SocketLink:
             return bytes(self._header[:header_bytes]), self._body[:body_bytes]
 
     def taken(self) -> Taken:
-        """What the wire has taken; see `Link`. Where TCP does not tell, how long `send` took."""
+        """Return send statistics; see `Link`. Without TCP_INFO, use the time spent in `send`."""
         if self._is_tcp:
-            with suppress(OSError, struct.error):  # it has ended, or the kernel is an old one
+            with suppress(OSError, struct.error):  # the socket is closed, or the kernel is too old
                 info = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
                 acked, trip, busy, no_room = _TCP_INFO.unpack(info)
                 return Taken(acked, (busy - no_room) / 1e6, trip / 1e6)
         return self._sent
 
     def close(self) -> None:
-        """End the connection, after what was sent; see `Link`."""
+        """Close the connection after the frames already sent; see `Link`."""
         with self._ending:
             if self._ended:
                 return
             self._ended = True
-        # Within a frame that another thread is sending there is no place for an end.
+        # The end frame cannot be inserted into a frame that another thread is sending.
         if self._sending.acquire(blocking=False):
             with suppress(LinkBroken):
                 self._send_all(_END, wait_seconds=_GOODBYE_SECONDS)
             self._sending.release()
-        with suppress(OSError):  # the peer may have ended it
-            # Not SSLSocket.shutdown: after that, a thread that receives would get ciphertext.
+        with suppress(OSError):  # the peer may have closed the connection
+            # Avoid SSLSocket.shutdown: a receiving thread would get ciphertext afterwards.
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         with self._sending, self._receiving:
             self._socket.close()
 
     def be_patient(self) -> None:
-        """Wait for a peer that is there and reads nothing, however long that lasts.
+        """Wait indefinitely for a peer that is alive but does not read.
 
-        Something else has to tell then when it is gone.
+        The caller then needs another way to detect a dead peer.
         """
         if self._is_tcp:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
 
     def _cork(self, on: bool) -> None:
-        """Have TLS records leave together, and not each in a packet of its own (tcp(7))."""
-        with suppress(OSError):  # it has ended, as is seen when it is written
+        """Set TCP_CORK, which batches TLS records instead of sending a packet each (tcp(7))."""
+        with suppress(OSError):  # a closed socket is reported by the next write
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, on)
 
     def _send_all(
@@ -169,18 +169,19 @@ class SocketLink:
                 raise self._broken(error) from error
 
     def _expect(self, count: int) -> None:
-        """Do not be woken for less than what is surely still to come (socket(7), SO_RCVLOWAT).
+        """Avoid wakeups until the bytes that are certain to come have arrived (SO_RCVLOWAT).
 
-        A part of a TLS record may have left the socket already, and will not come again.
+        Part of a TLS record may already have been read from the socket, so one record length is
+        subtracted from `count`. See socket(7).
         """
         least = max(1, min(count - _RECORD_BYTES, _LEAST_BYTES))
         if self._is_tcp and least != self._expected:
-            with suppress(OSError):  # it has ended, as is seen when it is read
+            with suppress(OSError):  # a closed socket is reported by the next read
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
                 self._expected = least
 
     def _wait(self, event: int, seconds: float | None = None) -> None:
-        """Wait for the socket; `close` ends that too, by ending the connection."""
+        """Wait until the socket is ready. `close` interrupts the wait by shutting it down."""
         poll = select.poll()
         poll.register(self._socket, event)
         if not poll.poll(None if seconds is None else seconds * 1000):

@@ -1,4 +1,4 @@
-"""Lets other nodes in on lanes."""
+"""Accepts and authenticates data channels from other nodes."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ _PAUSE_SECONDS = 0.1
 
 
 class Listener:
-    """Accepts lanes on a listening socket, each in a thread of its own.
+    """Accepts data channels on a listening socket and serves each channel in its own thread.
 
-    :param serve: has the peer's name in the link, and what it is about; blocks while it lasts.
-    :param refused: told why a connection was refused: UNPROVED, CROWDED, or a ticket's refusal.
+    :param serve: called with the link and the channel's subject; blocks while the channel is open.
+    :param refused: called with the reason for a refused connection: UNPROVED (the handshake
+        failed), CROWDED (too many handshakes in progress), or a ticket `Refusal` value.
     """
 
     def __init__(
@@ -36,7 +37,7 @@ class Listener:
         refused: Callable[[str], None],
     ) -> None:
         self.contexts = contexts
-        """May be replaced: new lanes show another certificate then."""
+        """May be replaced to present a different certificate on new data channels."""
         self._listening = listening
         self._tickets = tickets
         self._serve = serve
@@ -45,12 +46,12 @@ class Listener:
         self._opening = threading.BoundedSemaphore(_OPENING_MOST)
 
     def start(self) -> None:
-        """Accept from now on, until `close`."""
+        """Accept connections in a background thread until `close` is called."""
         self._listening.setblocking(True)
         threading.Thread(target=self._accept, name="lanes", daemon=True).start()
 
     def close(self) -> None:
-        """Accept no more; lanes that are open go on."""
+        """Stop accepting connections. Open data channels are not affected."""
         self._closed.set()
         with suppress(OSError):
             self._listening.shutdown(socket.SHUT_RDWR)
@@ -63,7 +64,7 @@ class Listener:
             except OSError:
                 if self._closed.wait(_PAUSE_SECONDS):
                     return
-                continue  # it went away at once, or there are too many open files
+                continue  # the client disconnected immediately, or too many files are open
             if self._opening.acquire(blocking=False):
                 threading.Thread(
                     target=self._open, args=(connection,), name="lane", daemon=True

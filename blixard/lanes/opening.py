@@ -1,7 +1,8 @@
-"""How a lane begins: TLS with certificates on both sides, then the ticket, then frames.
+"""Implements the data channel handshake: mutual TLS, then a ticket, then frames.
 
-The one who dials sends the ticket, and what the lane is about, 32 bytes each: the SHA-256 of an
-image, or of words. The answer is a byte and as many characters: why it is refused, or nothing.
+The client sends the ticket and the channel's subject (``about``), 32 bytes each. The subject is
+the SHA-256 of an image or of a tunnel identifier. The server answers with a length byte and that
+many ASCII characters: the reason for a refusal, or nothing if the channel is accepted.
 """
 
 from __future__ import annotations
@@ -17,24 +18,24 @@ from blixard.lanes.tickets import TICKET_BYTES
 from blixard.model.transfer import Carrier
 
 CONNECT_SECONDS = 3.0
-"""A way that is this slow is none."""
+"""A peer that takes longer to connect to is considered unreachable."""
 OPENING_SECONDS = 10.0
 _DEAD_SECONDS = 20
 _ABOUT_BYTES = 32
-_BBR = b"bbr"  # on a path that loses packets, many times as fast as the usual one
+_BBR = b"bbr"  # on a lossy path, many times faster than the default congestion control
 
 
 class NoWay(Exception):
-    """TCP does not get through to the peer, or what answers there is no lane."""
+    """The peer is unreachable over TCP, or the server there is not the peer's listener."""
 
 
 def dial(
     host: str, port: int, peer: Peer, *, about: str, ticket: bytes, context: ssl.SSLContext
 ) -> SocketLink:
-    """Open a lane to a peer, which gave the ticket. Blocks.
+    """Open a data channel to the peer that issued the ticket. Blocking.
 
-    :raises NoWay: when another carrier is to be tried.
-    :raises LinkBroken: when the peer refuses the ticket.
+    :raises NoWay: if the peer is unreachable; the caller may try another carrier.
+    :raises LinkBroken: if the peer refuses the ticket.
     """
     try:
         plain = socket.create_connection((host, port), timeout=CONNECT_SECONDS)
@@ -63,9 +64,9 @@ def dial(
 
 
 def accept(plain: socket.socket, context: ssl.SSLContext) -> tuple[ssl.SSLSocket, bytes, str]:
-    """The other side, until the ticket is there: connection, ticket, what it is about.
+    """Run the server side of the handshake; return the connection, the ticket and the subject.
 
-    :raises OSError: when the peer proves no identity, or sends no ticket in time.
+    :raises OSError: if the peer fails to authenticate or does not send a ticket in time.
     """
     plain.settimeout(OPENING_SECONDS)
     prepare(plain)
@@ -79,12 +80,12 @@ def accept(plain: socket.socket, context: ssl.SSLContext) -> tuple[ssl.SSLSocket
 
 
 def answer(connection: ssl.SSLSocket, refusal: str) -> None:
-    """Let the peer in, or say why not. :raises OSError: when it is gone."""
+    """Send the refusal, or '' to accept the peer. :raises OSError: if the peer has disconnected."""
     connection.sendall(bytes([len(refusal)]) + refusal.encode("ascii"))
 
 
 def receive_exactly(connection: socket.socket, count: int) -> bytes:
-    """So many bytes. :raises OSError: when fewer come, or too slowly."""
+    """Read exactly `count` bytes. :raises OSError: on end of stream or timeout."""
     received = b""
     while len(received) < count:
         piece = connection.recv(count - len(received))
@@ -95,7 +96,7 @@ def receive_exactly(connection: socket.socket, count: int) -> bytes:
 
 
 def prepare(connection: socket.socket) -> None:
-    """Have the kernel notice a peer that is gone, and send at once."""
+    """Set TCP options: no send delay, detection of dead peers, and BBR congestion control."""
     tcp = socket.IPPROTO_TCP
     connection.setsockopt(tcp, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -103,5 +104,5 @@ def prepare(connection: socket.socket) -> None:
     connection.setsockopt(tcp, socket.TCP_KEEPINTVL, _DEAD_SECONDS // 4)
     connection.setsockopt(tcp, socket.TCP_KEEPCNT, 2)
     connection.setsockopt(tcp, socket.TCP_USER_TIMEOUT, _DEAD_SECONDS * 1000)
-    with suppress(OSError):  # not every kernel has it
+    with suppress(OSError):  # not every kernel has BBR
         connection.setsockopt(tcp, socket.TCP_CONGESTION, _BBR)

@@ -1,4 +1,4 @@
-"""What bytes travel over between two nodes, beside the daemons' own connections."""
+"""Defines the interface of a bulk connection between two nodes."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ MAX_BODY_BYTES = 1 << 20
 
 
 class LinkBroken(Exception):
-    """The connection to a peer ended in the middle, or it sent what is no frame."""
+    """The connection to a peer ended unexpectedly, or the peer sent an invalid frame."""
 
 
 class Taken(NamedTuple):
-    """What a wire has taken of what was sent over it, since the link began.
+    """Cumulative send statistics of a link, used to estimate its bandwidth.
 
-    :param seconds: while there was something on its way, and the peer had room for it.
-    :param trip_seconds: what a packet and its answer take at least; 0 where that is not known.
+    :param seconds: the time during which data was in flight and the peer's receive window was open.
+    :param trip_seconds: the minimum round-trip time, or 0 if unknown.
     """
 
     bytes: int
@@ -27,10 +27,10 @@ class Taken(NamedTuple):
 
 
 class Link(Protocol):
-    """One authenticated connection to one peer about one thing, which carries frames.
+    """An authenticated connection to one peer that carries frames for one subject.
 
-    Its calls block. One thread may send while another receives; `close` may come from any and ends
-    both. Frames arrive whole and in order, or `LinkBroken` is raised.
+    All calls block. One thread may send while another receives. Any thread may call `close`, which
+    interrupts both. Frames arrive complete and in order, or `LinkBroken` is raised.
     """
 
     peer: str
@@ -38,27 +38,27 @@ class Link(Protocol):
     carrier: Carrier
 
     def send(self, header: bytes, body: bytes | bytearray | memoryview = b"") -> None:
-        """Send one frame: `MAX_HEADER_BYTES` and `MAX_BODY_BYTES` at most.
+        """Send one frame, limited to `MAX_HEADER_BYTES` and `MAX_BODY_BYTES`.
 
-        Returns once the frame is on its way, so that a peer that reads slowly slows its sender.
+        The call returns only when the frame has been written, so a slow reader slows the sender.
 
-        :raises LinkBroken: when the connection has ended.
+        :raises LinkBroken: if the connection has ended.
         """
         ...
 
     def receive(self) -> tuple[bytes, memoryview] | None:
-        """The next frame's header and body; None: the peer has ended the connection in order.
+        """Return the next frame's header and body, or None if the peer has closed cleanly.
 
         The body is valid until the next call.
 
-        :raises LinkBroken: when the connection has ended otherwise.
+        :raises LinkBroken: if the connection has ended in any other way.
         """
         ...
 
     def taken(self) -> Taken:
-        """What the wire has taken so far."""
+        """Return the send statistics since the link was opened."""
         ...
 
     def close(self) -> None:
-        """End the connection, after what was sent. Nothing happens when it has ended."""
+        """Close the connection after the frames already sent. Idempotent."""
         ...

@@ -1,4 +1,4 @@
-"""One-time tickets: each opens one connection, of one node, about one thing, for a short while."""
+"""Issues short-lived one-time tickets that each admit one node to one data channel."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ _MOST = 10_000
 
 
 class Refusal(StrEnum):
-    """Why a ticket opens nothing."""
+    """The reason why a ticket is refused."""
 
     UNKNOWN = "unknown"
     USED = "used"
     EXPIRED = "expired"
-    STOLEN = "stolen"  # it was issued to another node
+    STOLEN = "stolen"  # the ticket was issued to another node
     OTHER_IMAGE = "other_image"
     OTHER_MIGRATION = "other_migration"
 
 
 class TicketRefused(Exception):
-    """A ticket that opens nothing."""
+    """The presented ticket is not valid."""
 
     def __init__(self, why: Refusal) -> None:
         super().__init__(f"the ticket is refused: {why.value}")
@@ -44,10 +44,10 @@ class _Issued:
 
 
 class Tickets:
-    """Those that this node has issued. For any number of threads.
+    """The tickets that this node has issued. Thread-safe.
 
-    :param now: a clock that nobody sets, in seconds.
-    :param other: what to say of a ticket that is about something else.
+    :param now: a monotonic clock, in seconds.
+    :param other: the refusal for a ticket that was issued for a different subject.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class Tickets:
         self._lock = threading.Lock()
 
     def issue(self, bearer: Peer, about: str) -> bytes:
-        """A ticket for a node, and a SHA-256 that it has to name."""
+        """Return a new ticket for the node `bearer` and the subject `about`, a SHA-256."""
         ticket, now = secrets.token_bytes(TICKET_BYTES), self._now()
         with self._lock:
             self._forget(now)
@@ -67,12 +67,12 @@ class Tickets:
         return ticket
 
     def redeem(self, ticket: bytes, uri: str, about: str) -> str:
-        """Use a ticket up: the name of the node that showed it.
+        """Consume a ticket and return the name of the node that presented it.
 
-        Shown by anybody else, it stays good for whom it was issued to.
+        A ticket presented by the wrong node stays valid for the node that it was issued to.
 
-        :param uri: what the certificate of who shows it says of its node.
-        :raises TicketRefused: when it opens nothing.
+        :param uri: the node URI in the certificate of the presenting node.
+        :raises TicketRefused: if the ticket is not valid.
         """
         with self._lock:
             issued = self._issued.get(ticket)
@@ -90,8 +90,8 @@ class Tickets:
             return issued.bearer.name
 
     def _forget(self, now: float) -> None:
-        """Forget what expired long ago, so that until then it is known why it is refused."""
-        # In the order in which they were issued, which is that in which they expire.
+        """Drop old tickets. Recently expired tickets are kept to give a precise refusal."""
+        # The dict is in order of issue, which is also the order of expiry.
         for ticket, issued in tuple(self._issued.items()):
             if len(self._issued) < _MOST and now < issued.expires + 10 * TICKET_SECONDS:
                 return
