@@ -1,6 +1,6 @@
-"""`python -m blixard.tunnels FD`, where FD is the socket to the daemon.
+"""Runs the tunnel process: `python -m blixard.tunnels FD`, where FD is the socket to the daemon.
 
-It ends when the daemon does, however that ends, and all that it carries ends with it.
+The process and all its tunnels end when the daemon exits for any reason.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from blixard.tunnels.worker import Worker
 
 
 def main() -> None:
-    """Work for the daemon until it ends."""
-    # The service manager, or a terminal, tells all processes: the daemon says when it is time.
+    """Serve the daemon until the control socket is closed."""
+    # A service manager or terminal signals all processes, but the daemon controls the shutdown.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     control = socket.socket(fileno=int(sys.argv[1]))
@@ -27,7 +27,7 @@ def main() -> None:
         confine()
         Worker(control, begin, socket.socket(fileno=files[0])).run()
     sys.stderr.flush()
-    os._exit(0)  # the kernel cuts what is left
+    os._exit(0)  # the kernel closes the remaining connections
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Carries one connection of a local program over a lane, both ways and to the end."""
+"""Forwards one local connection over a data channel, in both directions."""
 
 from __future__ import annotations
 
@@ -9,24 +9,24 @@ from contextlib import suppress
 from blixard.lanes.ports import Link, LinkBroken
 
 PIECE_BYTES = 256 * 1024
-"""As much as a Unix socket holds for its reader by default, and more."""
+"""Larger than the default buffer of a Unix socket."""
 
 
 class Count:
-    """Bytes that were sent and received, added up by any number of threads."""
+    """Thread-safe counters of the bytes sent and received."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._sent = self._received = 0
 
     def add(self, *, sent: int = 0, received: int = 0) -> None:
-        """So many more."""
+        """Add to the counters."""
         with self._lock:
             self._sent += sent
             self._received += received
 
     def take(self) -> tuple[int, int]:
-        """What was sent and received since this was asked last."""
+        """Return the bytes sent and received since the last call, and reset the counters."""
         with self._lock:
             taken = self._sent, self._received
             self._sent = self._received = 0
@@ -34,10 +34,10 @@ class Count:
 
 
 def carry(local: socket.socket, link: Link, count: Count) -> None:
-    """Carry what either says to the other one; blocks until both have said all, or one is gone.
+    """Copy data both ways. Blocks until both directions are finished or one side disconnects.
 
-    An empty frame says that this side writes no more, as `shutdown` does on a socket. Who calls
-    closes both.
+    An empty frame signals a half-close, like `shutdown` on a socket. The caller closes both the
+    socket and the link.
     """
     local.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * PIECE_BYTES)
     outward = threading.Thread(target=_send, args=(local, link, count), name="outward", daemon=True)
@@ -48,8 +48,8 @@ def carry(local: socket.socket, link: Link, count: Count) -> None:
 
 
 def cut(local: socket.socket) -> None:
-    """End a connection for whoever reads or writes at either end of it, and a listener too."""
-    with suppress(OSError):  # it has ended
+    """Shut down a connection in both directions, or a listening socket, waking blocked threads."""
+    with suppress(OSError):  # already closed
         local.shutdown(socket.SHUT_RDWR)
 
 
@@ -67,23 +67,23 @@ def _send(local: socket.socket, link: Link, count: Count) -> None:
 def _read(local: socket.socket, buffer: memoryview) -> int:
     try:
         return local.recv_into(buffer)
-    except ConnectionError:  # it went away without reading everything
+    except ConnectionError:  # the local program disconnected with unread data
         return 0
 
 
 def _receive(local: socket.socket, link: Link, count: Count) -> bool:
-    """Whether the other side has said all in order, or nobody here listens to it any more."""
+    """Copy from the link to the local socket; return False if the link ends before a half-close."""
     try:
         while (frame := link.receive()) is not None:
             if not frame[1]:
-                with suppress(OSError):  # it has ended
+                with suppress(OSError):  # already closed
                     local.shutdown(socket.SHUT_WR)
                 return True
             count.add(received=len(frame[1]))
             try:
                 local.sendall(frame[1])
             except OSError:
-                return True  # what it said itself is still sent
+                return True  # the local program stopped reading; its own output is still forwarded
     except LinkBroken:
         pass
     return False

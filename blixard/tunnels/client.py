@@ -1,4 +1,4 @@
-"""The daemon's end of the process that carries migrations."""
+"""Controls the tunnel process from the daemon."""
 
 from __future__ import annotations
 
@@ -30,23 +30,23 @@ _REMEDY = ": open this port there for this node, or choose another one by migrat
 _log = structlog.get_logger(__name__)
 
 Reach = Callable[[str], Awaitable[socket.socket]]
-"""Connects to where a stream of names.STREAMS ends. Raises BlixardError."""
+"""Connects to the local destination of a stream in `names.STREAMS`. Raises BlixardError."""
 
 
 async def start(begin: m.Begin, listening: socket.socket) -> CarrierProcess:
-    """Start a carrier; see `sidecar.process.start`."""
+    """Start the tunnel process; see `blixard.sidecar.process.start`."""
     return await process.start(CARRIER, begin, listening)
 
 
 class Observer(Protocol):
-    """Hears what is to be counted."""
+    """Receives events for metrics."""
 
     def carried(self, sent: int, received: int) -> None:
-        """So many bytes more were sent to other nodes, and came from them."""
+        """Count additional bytes sent to and received from other nodes."""
         ...
 
     def lane_refused(self, why: str) -> None:
-        """Somebody was refused a lane: see `lanes.listener.Listener`."""
+        """Count a refused data channel; see `blixard.lanes.listener.Listener` for the reasons."""
         ...
 
 
@@ -55,10 +55,10 @@ def _nothing() -> None:
 
 
 class TunnelEnd:
-    """One end of a tunnel. Implements vm.tunnels.Tunnel.
+    """The daemon's handle to one end of a tunnel. Implements `blixard.vm.tunnels.Tunnel`.
 
-    `reach`, at the target, connects to where a stream ends. `on_end` is called before anybody who
-    waits for the end.
+    On the target, `reach` connects to the destination of a stream. `on_end` is called when the
+    tunnel ends, before any caller of `ended` resumes.
     """
 
     def __init__(self, process: CarrierProcess, number: int, peer: str, operation: str) -> None:
@@ -71,30 +71,30 @@ class TunnelEnd:
         self._why: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     async def ended(self) -> str:
-        """As Tunnel.ended."""
+        """Wait for the tunnel to end and return the reason."""
         return await asyncio.shield(self._why)
 
     async def close(self) -> None:
-        """As Tunnel.close."""
+        """Close the tunnel and wait for it to end."""
         await self.leave()
         await self.ended()
 
     async def leave(self, why: str = "it was closed") -> None:
-        """Have it end."""
-        with suppress(ConnectionError):  # the process has ended, and the tunnel with it
+        """Ask the tunnel process to close the tunnel, without waiting."""
+        with suppress(ConnectionError):  # the process has exited, which closed the tunnel
             await self.process.say(m.Close(tunnel=self.number, why=why))
 
     def over(self, why: str) -> None:
-        """It has ended."""
+        """Record that the tunnel has ended."""
         self.on_end()
         self._why.set_result(why)
 
 
 class Carrier:
-    """The tunnels of this node, in a process that is started when it is first needed.
+    """Manages this node's tunnels in a process that is started on first use.
 
-    :param start_process: starts one. :raises BlixardError: when there can be none.
-    :param on_failure: hears of a defect.
+    :param start_process: starts the tunnel process; raises BlixardError if that fails.
+    :param on_failure: receives unexpected exceptions from background tasks.
     """
 
     def __init__(
@@ -113,9 +113,9 @@ class Carrier:
         )
 
     async def admit(self, peer: Peer, operation: str, reach: Reach) -> tuple[int, bytes]:
-        """Let a peer open one tunnel: the port, and the ticket for it.
+        """Allow a peer to open one tunnel; return the port and the ticket.
 
-        :raises BlixardError: UNAVAILABLE when there can be no process, or it has ended.
+        :raises BlixardError: UNAVAILABLE if the process cannot be started or has exited.
         """
         process = await self.keeper.needed()
         for before in tuple(self._ends.values()):
@@ -139,13 +139,13 @@ class Carrier:
         *,
         on_end: Callable[[], None],
     ) -> TunnelEnd:
-        """Open a tunnel for what connects to these: the sockets of names.STREAMS, in that order.
-
-        Or for one socket that is connected. The process gets copies: the caller closes its own.
+        """Open a tunnel that forwards the connections made to the `listening` sockets.
 
         :param host: the IP address to connect to.
-        :param on_end: as `TunnelEnd` has it. Where this raises, it may have been called or not.
-        :raises BlixardError: UNAVAILABLE when it cannot be reached, or refuses, and as `admit`.
+        :param listening: one listening socket for each of `names.STREAMS`, in that order, or a
+            single connected socket. The process gets duplicates; the caller closes its own sockets.
+        :param on_end: see `TunnelEnd`. If `open` raises, `on_end` may or may not have been called.
+        :raises BlixardError: UNAVAILABLE if the peer is unreachable or refuses; also as `admit`.
         """
         process = await self.keeper.needed()
         end = self._end(process, peer, offer.operation)
@@ -169,7 +169,7 @@ class Carrier:
         return end
 
     async def close(self) -> None:
-        """End all tunnels, and the process."""
+        """Close all tunnels and stop the process."""
         await self.keeper.close()
         for end in tuple(self._ends.values()):
             self._over(end, "the node is stopping")
@@ -188,7 +188,7 @@ class Carrier:
     ) -> Answered:
         try:
             return await self.keeper.ask(end.process, question, expected, files)
-        except BaseException:  # also where the caller is cancelled
+        except BaseException:  # includes cancellation of the caller
             end.on_end = _nothing
             await end.leave()
             raise
@@ -217,7 +217,7 @@ class Carrier:
         end.over(why)
 
     async def _reach(self, process: CarrierProcess, asked: m.Reach) -> None:
-        """Give the process a connection to where a stream ends."""
+        """Connect to the destination of a stream and pass the socket to the tunnel process."""
         end = self._ends.get(asked.tunnel)
         with suppress(ConnectionError):  # the process has ended
             try:

@@ -1,6 +1,6 @@
-"""What the daemon and the process that carries migrations say to each other.
+"""Defines the control messages between the daemon and the tunnel process.
 
-The daemon numbers the ends of tunnels that its process has.
+The `tunnel` fields hold the number that the daemon assigns to each tunnel end.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from blixard.sidecar.messages import Answer, Idle, Message
 
 
 class Begin(Message, frozen=True):
-    """Comes first, with the socket that lanes are accepted on.
+    """The first message. The listening socket for data channels is attached.
 
-    :param silent_seconds: a peer that says nothing for so long is taken for gone.
-    :param idle_seconds: after so long with nothing to do, it says so.
+    :param silent_seconds: a peer that sends nothing for this long is considered dead.
+    :param idle_seconds: the process sends `Idle` after this long without work.
     """
 
     credentials: Credentials
@@ -24,13 +24,13 @@ class Begin(Message, frozen=True):
 
 
 class Present(Message, frozen=True):
-    """Show another certificate on new lanes."""
+    """Present a different certificate on new data channels."""
 
     credentials: Credentials
 
 
 class Forget(Message, frozen=True):
-    """A node was removed from the cluster: end its tunnels."""
+    """Close the tunnels of a node that was removed from the cluster."""
 
     peer: str
 
@@ -45,7 +45,7 @@ class Admit(Message, frozen=True):
 
 
 class Open(Message, frozen=True):
-    """Open a tunnel; answered by `Opened`. The listening sockets of names.STREAMS come along."""
+    """Open a tunnel; answered by `Opened`. The sockets for `names.STREAMS` are attached."""
 
     call: int
     tunnel: int
@@ -57,14 +57,14 @@ class Open(Message, frozen=True):
 
 
 class Close(Message, frozen=True):
-    """End a tunnel, if there is one of this number."""
+    """Close the tunnel with this number, if it exists."""
 
     tunnel: int
     why: str
 
 
 class Reached(Message, frozen=True):
-    """The answer to `Reach`, with the socket; or `problem` says why there is none."""
+    """The answer to `Reach`. Either the socket is attached, or `problem` describes the failure."""
 
     call: int
     problem: str = ""
@@ -77,8 +77,10 @@ class Admitted(Answer, frozen=True):
 
 
 class Opened(Answer, frozen=True):
-    """The answer to `Open`. `no_way`: the peer was not reached, as `problem` says; else it refuses,
-    where that is not empty.
+    """The answer to `Open`.
+
+    `problem` is empty on success. On failure, `no_way` is true if the peer was unreachable, and
+    false if the peer refused.
     """
 
     problem: str = ""
@@ -86,7 +88,7 @@ class Opened(Answer, frozen=True):
 
 
 class Reach(Message, frozen=True):
-    """Connect to where a stream comes out."""
+    """Asks the daemon to connect to the local destination of a stream."""
 
     call: int
     tunnel: int
@@ -94,21 +96,21 @@ class Reach(Message, frozen=True):
 
 
 class Ended(Message, frozen=True):
-    """A tunnel has ended, and why."""
+    """Reports that a tunnel has ended, with the reason."""
 
     tunnel: int
     why: str
 
 
 class Carried(Message, frozen=True):
-    """So many bytes more were sent to other nodes, and came from them."""
+    """Reports the bytes sent to and received from other nodes since the last report."""
 
     sent: int
     received: int
 
 
 class Refused(Message, frozen=True):
-    """Somebody was refused a lane."""
+    """Reports that an incoming data channel was refused."""
 
     why: str
 

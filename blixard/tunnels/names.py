@@ -1,20 +1,20 @@
-"""What the lanes of a tunnel are about, as their tickets have it."""
+"""Derives the ticket subjects for the data channels of a tunnel."""
 
 from __future__ import annotations
 
 import hashlib
 
 STREAMS = ("control", "disks", "memory", "files")
-"""The sockets of a migration, as vm.migrating.Sockets has them."""
+"""The sockets of a migration; see `blixard.vm.migrating.Sockets`."""
 OF_COPY = "copy of "
-"""With a VM's UUID, stands for an operation where a tunnel carries a standby copy."""
+"""A replication tunnel uses this prefix and the VM's UUID in place of an operation ID."""
 
 
 def of_tunnel(operation: str) -> str:
-    """The pulse of a tunnel for an operation."""
+    """Return the subject of the heartbeat channel of an operation's tunnel."""
     return hashlib.sha256(operation.encode()).hexdigest()
 
 
 def of_stream(ticket: bytes, stream: str) -> str:
-    """One stream of the tunnel that the ticket has opened."""
+    """Return the subject of one stream of the tunnel that was opened with `ticket`."""
     return hashlib.sha256(ticket + stream.encode()).hexdigest()

@@ -1,4 +1,4 @@
-"""The source's end of a tunnel: what connects here is carried to the target."""
+"""Implements the source end of a tunnel, which forwards local connections to the target."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from blixard.tunnels.carrying import Count, carry
 from blixard.tunnels.tunnel import Tunnel, in_thread
 
 Dial = Callable[[str, bytes], SocketLink]
-"""Opens a lane to the target: gets what it is about, and the ticket. Raises NoWay, LinkBroken."""
+"""Opens a data channel to the target, given the subject and ticket. Raises NoWay or LinkBroken."""
 
 
 class Source:
-    """See the module.
+    """Accepts local connections and forwards each over its own data channel.
 
-    :param listening: the sockets of names.STREAMS, in that order. Or one that is connected,
-        which is carried as the first of them.
+    :param listening: one listening socket for each of `names.STREAMS`, in that order, or a single
+        connected socket, which is forwarded as the first stream.
     """
 
     def __init__(
@@ -36,10 +36,10 @@ class Source:
         self._tickets = {stream: queue.SimpleQueue[bytes]() for stream in names.STREAMS}
 
     def open(self, operation: str, ticket: bytes) -> None:
-        """Connect to the target, and let it carry from now on.
+        """Open the heartbeat channel to the target and start forwarding.
 
-        :raises NoWay: when it cannot be reached.
-        :raises LinkBroken: when it refuses.
+        :raises NoWay: if the target is unreachable.
+        :raises LinkBroken: if the target refuses the tunnel.
         """
         self._key = ticket
         pulse = self._dial(names.of_tunnel(operation), ticket)
@@ -51,9 +51,9 @@ class Source:
         for stream, listening in zip(names.STREAMS, self._listening, strict=True):
             in_thread(stream, self._accept, stream, listening)
 
-    def _said(self, word: str, more: bytes) -> None:
-        if word in self._tickets:
-            self._tickets[word].put(more)
+    def _said(self, stream: str, more: bytes) -> None:
+        if stream in self._tickets:
+            self._tickets[stream].put(more)
 
     def _accept(self, stream: str, listening: socket.socket) -> None:
         with self._tunnel.holds(listening):

@@ -1,4 +1,4 @@
-"""The target's end of a tunnel: lets the source's lanes in, and leads them to where they end."""
+"""Implements the target end of a tunnel, which connects data channels to local sockets."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from blixard.tunnels.carrying import Count, carry
 from blixard.tunnels.tunnel import Tunnel
 
 Reach = Callable[[str], socket.socket]
-"""Connects to where a stream ends. Blocks. Raises OSError."""
+"""Connects to the local destination of a stream. Blocking; raises OSError."""
 
 
 class Target:
-    """See the module. It ends by itself when the source does not open it in time."""
+    """Serves one tunnel's data channels. Ends the tunnel if the source does not open it in time."""
 
     def __init__(
         self,
@@ -37,13 +37,13 @@ class Target:
         self._count = count
         self._about = names.of_tunnel(operation)
         self.ticket = tickets.issue(peer, self._about)
-        self._streams = {names.of_stream(self.ticket, one): one for one in names.STREAMS}
+        self._streams = {names.of_stream(self.ticket, stream): stream for stream in names.STREAMS}
         self._late = threading.Timer(TICKET_SECONDS, tunnel.end, ["it was not opened in time"])
         self._late.daemon = True
         self._late.start()
 
     def serves(self, link: SocketLink, about: str) -> bool:
-        """Serve a lane that a ticket has let in, until it ends; False: it belongs elsewhere."""
+        """Serve a data channel until it ends; return False if it belongs to another tunnel."""
         if about == self._about:
             self._late.cancel()
             self.tunnel.live(link, self._said)
@@ -53,10 +53,10 @@ class Target:
             return False
         return True
 
-    def _said(self, word: str, _: bytes) -> None:
-        if word in names.STREAMS:
-            ticket = self._tickets.issue(self._peer, names.of_stream(self.ticket, word))
-            self.tunnel.say(word, ticket)
+    def _said(self, stream: str, _: bytes) -> None:
+        if stream in names.STREAMS:
+            ticket = self._tickets.issue(self._peer, names.of_stream(self.ticket, stream))
+            self.tunnel.say(stream, ticket)
 
     def _carry(self, link: SocketLink, stream: str) -> None:
         link.be_patient()

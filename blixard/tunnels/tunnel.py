@@ -1,4 +1,4 @@
-"""One end of a tunnel: the pulse, and that everything ends with it."""
+"""Runs the heartbeat of a tunnel end and cuts all its connections when the tunnel ends."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from blixard.lanes.ports import LinkBroken
 from blixard.tunnels.carrying import cut
 
 _BEATS = 6
-"""So many are missed before a peer is taken for gone."""
+"""The number of missed heartbeats after which a peer is considered dead."""
 _GOODBYE_SECONDS = 1.0
 _LAST_WORDS = b"end"
 _MOST_WORDS = 300
 
 
 class Tunnel:
-    """One end. Whatever it `holds` is cut when the tunnel ends, or at once when it has.
+    """One end of a tunnel. Connections registered with `holds` are cut when the tunnel ends.
 
     :param peer: the node at the other end.
-    :param silent_seconds: when it has said nothing for so long, it is gone.
-    :param ended: told once why it has ended, when everything is cut.
+    :param silent_seconds: the peer is considered dead if it sends nothing for this long.
+    :param ended: called once with the reason, after the local sockets have been cut.
     """
 
     def __init__(self, peer: str, silent_seconds: float, ended: Callable[[str], None]) -> None:
@@ -42,13 +42,13 @@ class Tunnel:
 
     @property
     def is_over(self) -> bool:
-        """Whether it has ended."""
+        """Whether the tunnel has ended."""
         return self._over.is_set()
 
     def live(self, pulse: SocketLink, said: Callable[[str, bytes], None]) -> None:
-        """Let the other end know that this one is there, and listen to it; blocks until the end.
+        """Send heartbeats and receive the peer's messages. Blocks until the tunnel ends.
 
-        :param said: gets a word and what belongs to it; see `say`.
+        :param said: called with the name and payload of each message; see `say`.
         """
         self._pulse, self._heard_at = pulse, time.monotonic()
         with self.holds(pulse):
@@ -67,21 +67,21 @@ class Tunnel:
             self._heard.set()
 
     def met(self) -> None:
-        """Wait until the other end is there. :raises LinkBroken: when the tunnel has ended."""
+        """Wait for the peer's first frame. :raises LinkBroken: if the tunnel has ended."""
         if not self._heard.wait(self._silent_seconds):
             self.end(f"{self.peer} says nothing")
         if self.is_over:
             raise LinkBroken(self._why)
 
     def say(self, word: str, more: bytes = b"") -> None:
-        """Say something to the other end."""
+        """Send a message name and payload to the peer over the heartbeat channel."""
         assert self._pulse is not None, "live() comes before say()"
-        with suppress(LinkBroken):  # which ends all
+        with suppress(LinkBroken):  # `live` detects the broken link and ends the tunnel
             self._pulse.send(word.encode(), more)
 
     @contextmanager
     def holds(self, *held: socket.socket | SocketLink) -> Iterator[None]:
-        """Cut these when the tunnel ends; close them afterwards."""
+        """Cut the connections if the tunnel ends or has ended; close them on leaving the block."""
         with self._lock:
             self._held.update(held)
         if self.is_over:
@@ -91,11 +91,11 @@ class Tunnel:
         finally:
             with self._lock:
                 self._held.difference_update(held)
-            for one in held:
-                one.close()
+            for connection in held:
+                connection.close()
 
     def end(self, why: str) -> None:
-        """Cut all local sockets at once, then the lanes."""
+        """End the tunnel: cut all local sockets immediately, then close the data channels."""
         with self._lock:
             if self.is_over:
                 return
@@ -105,19 +105,19 @@ class Tunnel:
         self._told(why)
 
     def bid_farewell(self) -> None:
-        """After `end`: return when the other end has been told why, or does not listen."""
+        """After `end`, wait until the reason has been sent to the peer or a timeout expires."""
         if self._pulse is not None:
             self._told_peer.wait(_GOODBYE_SECONDS)
 
     def _cut(self) -> None:
         with self._lock:
             held = tuple(self._held)
-        for one in held:
-            if isinstance(one, socket.socket):
-                cut(one)
-        for one in held:
-            if isinstance(one, SocketLink):  # it may wait for a peer that reads nothing
-                in_thread("end", self._leave, one)
+        for connection in held:
+            if isinstance(connection, socket.socket):
+                cut(connection)
+        for connection in held:
+            if isinstance(connection, SocketLink):  # closing blocks if the peer does not read
+                in_thread("end", self._leave, connection)
 
     def _leave(self, link: SocketLink) -> None:
         if link is self._pulse:
@@ -128,7 +128,7 @@ class Tunnel:
 
     def _beat(self, pulse: SocketLink) -> None:
         while time.monotonic() - self._heard_at < self._silent_seconds:
-            with suppress(LinkBroken):  # which `live` sees too
+            with suppress(LinkBroken):  # `live` detects the broken link too
                 pulse.send(b"")
             if self._over.wait(self._silent_seconds / _BEATS):
                 return
@@ -136,11 +136,11 @@ class Tunnel:
 
 
 def words(said: memoryview) -> str:
-    """What a peer gives as its reason, as far as it can be shown."""
+    """Return the reason sent by a peer as printable text of limited length."""
     text = bytes(said[:_MOST_WORDS]).decode(errors="replace")
-    return "".join(one if one.isprintable() else "?" for one in text)
+    return "".join(character if character.isprintable() else "?" for character in text)
 
 
 def in_thread(name: str, work: Callable[..., None], *arguments: object) -> None:
-    """Do it in a thread that nobody waits for."""
+    """Run `work` in a daemon thread."""
     threading.Thread(target=work, args=arguments, name=name, daemon=True).start()

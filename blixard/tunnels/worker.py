@@ -1,4 +1,4 @@
-"""The process that carries migrations: does what its daemon says, each lane in a thread."""
+"""Runs the main loop of the tunnel process. Each data channel is served in its own thread."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ COUNT_SECONDS = 1.0
 
 
 class Worker:
-    """`run` returns when the daemon has ended, or lets go of the process.
+    """Executes the daemon's commands in the tunnel process.
 
     :param control: the socket to the daemon.
-    :param begin: what it said first.
-    :param listening: what lanes are accepted on.
+    :param begin: the daemon's first message.
+    :param listening: the listening socket for data channels.
     """
 
     def __init__(self, control: socket.socket, begin: m.Begin, listening: socket.socket) -> None:
@@ -55,7 +55,7 @@ class Worker:
         self._listener.start()
 
     def run(self) -> None:
-        """Do what the daemon says, until it ends."""
+        """Handle commands until the daemon exits or shuts down the control socket."""
         while True:
             wait = COUNT_SECONDS if self._tunnels else self._idle_seconds
             if not select.select([self._control], [], [], wait)[0]:
@@ -74,7 +74,7 @@ class Worker:
             tunnel.bid_farewell()
 
     def _say(self, message: Message) -> None:
-        with suppress(OSError):  # the daemon has ended: `run` sees it too
+        with suppress(OSError):  # the daemon has exited, which `run` detects too
             self._control.send(encode(message))
 
     def _take(self, message: m.ToCarrier, files: list[socket.socket]) -> None:
@@ -132,7 +132,7 @@ class Worker:
         except (NoWay, LinkBroken) as error:
             problem, no_way = str(error), isinstance(error, NoWay)
         except Exception as error:
-            traceback.print_exc()  # the daemon's log has it
+            traceback.print_exc()  # stderr goes to the daemon's log
             problem = f"the tunnel failed: {error!r}"
         if problem:
             tunnel.end(problem)
@@ -140,10 +140,10 @@ class Worker:
 
     def _serve(self, link: SocketLink, about: str) -> None:
         if not any(target.serves(link, about) for target in tuple(self._targets.values())):
-            link.close()  # its tunnel has ended
+            link.close()  # the channel's tunnel has ended
 
     def _reach(self, tunnel: int, stream: str) -> socket.socket:
-        """Have the daemon connect to where a stream ends; it answers in any case."""
+        """Ask the daemon for a socket to a stream's destination. The daemon always answers."""
         call, answer = next(self._numbers), SimpleQueue[tuple[m.Reached, list[socket.socket]]]()
         self._answers[call] = answer
         self._say(m.Reach(call=call, tunnel=tunnel, stream=stream))
