@@ -1,12 +1,12 @@
-"""An image on its way here from other nodes: what is whole of it, and what is missing.
+"""Writes an image that is being fetched from other nodes, and tracks the missing chunks.
 
-What `close` leaves behind is gone on with by the next `arrive`. After an end in order, a map beside
-the file says which chunks are there; it is written after their bytes are durable. After any other
-end there is no map, and all that the file holds is hashed again: so nothing that arrived is lost
-when the process is killed, and nothing is believed after a loss of power.
+The next `arrive` resumes an interrupted transfer. After a clean `close`, a map file lists the
+received chunks; the map is written only after their bytes are durable. After a crash there is no
+map, and the file's content is hashed again. So no received data is lost when the process is
+killed, and no data is trusted unchecked after a power loss.
 
-The whole is hashed too, unless the manifest is confirmed and this process has written all that is
-in the file: decision 66.
+The SHA-256 of the complete file is verified too, unless the manifest is confirmed and this process
+wrote all of the file (decision 66).
 """
 
 from __future__ import annotations
@@ -33,19 +33,19 @@ from blixard.model.errors import BlixardError, Code, invalid
 
 
 class WrongChunk(Exception):
-    """Bytes that are not the chunk they were said to be."""
+    """The received bytes do not match the chunk's digest in the manifest."""
 
 
 class Arriving:
-    """One image that arrives, chunk by chunk in any order. Blocking, for any number of threads.
+    """An incoming image whose chunks may arrive in any order. Blocking and thread-safe.
 
-    Made by `arrive`. Chunks of zeros are there from the beginning, as holes. Whoever has one calls
-    `close` or `discard` at the end.
+    Created by `arrive`. All-zero chunks are present from the start, as holes. The owner must call
+    `close` or `discard`.
 
-    `reused_bytes` were on this node already, within other images. `is_read_soon` says whether
-    what arrives is worth its room in the page cache.
+    `reused_bytes` counts the bytes copied from other images on this node. `is_read_soon` returns
+    whether the received data should stay in the page cache.
 
-    :param hashes_whole: False where chunks that match the manifest prove the image.
+    :param hashes_whole: False if matching the manifest is sufficient proof of the image's content.
     """
 
     def __init__(
@@ -62,34 +62,34 @@ class Arriving:
         self._hash = PrefixHash(fd, manifest, self.lacks) if hashes_whole else None
         self._writeback = Writeback(fd, self._done_with)
         self._published = False
-        self._clones = True  # until the file system refused once
+        self._clones = True  # until the file system refuses a reflink
 
     def missing(self) -> Bitmap:
-        """The chunks that are to be had from others."""
+        """Return the chunks that still have to be fetched."""
         with self._lock:
             return Bitmap.full(self.manifest.count) - self._done
 
     def missing_bytes(self) -> int:
-        """How long they are together."""
+        """Return the total size of the missing chunks."""
         return sum(self.manifest.length_of(start, stop) for start, stop in self.missing().runs())
 
     def has(self, index: int) -> bool:
-        """Whether a chunk is here: what may be read from the file and given to others."""
+        """Return whether a chunk is present, and so may be read and served to other nodes."""
         return index in self._done
 
     def lacks(self, chunks: range) -> int:
-        """Which of some chunks in a row are not here, as bits: 1 for the first of them."""
+        """Return a bit mask of the missing chunks in a range; the lowest bit is the first chunk."""
         return self._done.part(chunks) ^ (1 << len(chunks)) - 1
 
     def fileno(self) -> int:
-        """The file, to read the chunks that are here; open until `close`."""
+        """Return the descriptor for reading the present chunks. It is valid until `close`."""
         return self._fd
 
     def put(self, first: int, data: bytes | bytearray | memoryview) -> int:
-        """Take in a chunk, or some in a row; how many bytes of them are new.
+        """Verify and write consecutive chunks; return the number of new bytes.
 
-        :raises WrongChunk: when one is another one. None of them is taken then.
-        :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full. They are missing still.
+        :raises WrongChunk: if any chunk has the wrong digest. No chunk is written then.
+        :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full. The chunks remain missing.
         """
         manifest, view = self.manifest, memoryview(data)
         if (wrong := manifest.first_wrong(first, view)) is not None:
@@ -104,10 +104,11 @@ class Arriving:
         return new_bytes
 
     def copy(self, index: int, source: int, offset: int) -> bool:
-        """Take in a chunk from another file on this node, where its blocks are shared if
-        the file system can do so; False when it is not there, or here already.
+        """Copy a chunk from another local file, using a reflink if the file system supports it.
 
-        :param source: a descriptor of the file, which nobody changes.
+        Return False if the chunk is already present or the source does not contain it.
+
+        :param source: the descriptor of a file that is never modified.
         :raises BlixardError: as `put` does.
         """
         manifest = self.manifest
@@ -116,7 +117,7 @@ class Arriving:
             return False
         try:
             data = os.pread(source, length, offset)
-        except OSError:  # the disk no longer gives it: as good as not there
+        except OSError:  # an unreadable chunk is treated as absent
             return False
         if not manifest.matches(index, data):
             return False
@@ -124,7 +125,7 @@ class Arriving:
             start = index * manifest.chunk_bytes
             if self._clones and not clone_range(source, offset, length, self._fd, start):
                 self._clones = False
-                self.check_room()  # from here on a copy takes as much as what is sent
+                self.check_room()  # without reflinks, reused chunks need disk space too
             if not self._clones:
                 _write_sparse(self._fd, data, start)
         self.reused_bytes += length
@@ -132,20 +133,20 @@ class Arriving:
         return True
 
     def check_room(self) -> None:
-        """See whether the disk has room for all that is missing: guests may need what is left.
+        """Check in advance that the missing chunks fit, since guests may need the remaining space.
 
-        :raises BlixardError: RESOURCE_EXHAUSTED when it has not.
+        :raises BlixardError: RESOURCE_EXHAUSTED if the chunks do not fit.
         """
         needed, free = self.missing_bytes(), free_bytes(self._layout.root)
         if needed > free:
             raise no_space(self._layout.root, needed, free)
 
     def finish(self) -> StoredImage:
-        """Hash the whole where that is needed, make it durable, and publish it: the image then.
+        """Verify the SHA-256 if required, sync and publish the file, and return the image.
 
-        :raises BlixardError: FAILED_PRECONDITION when chunks are missing, also when the disk
-            turned out to have lost some: they are `missing` again. INVALID_ARGUMENT, field
-            ``manifest``, when it is that of another image. RESOURCE_EXHAUSTED. INTERNAL.
+        :raises BlixardError: FAILED_PRECONDITION if chunks are missing, or if the disk has
+            corrupted chunks, which become `missing` again; INVALID_ARGUMENT, field ``manifest``,
+            if the manifest belongs to another image; RESOURCE_EXHAUSTED; INTERNAL.
         """
         manifest = self.manifest
         if missing := self.missing().count():
@@ -153,7 +154,7 @@ class Arriving:
         with storage_errors(self._layout.root, "store an image"):
             if self._hash is not None and self._hash.hexdigest() != manifest.sha256:
                 raise self._contradiction()
-            fcntl.flock(self._fd, fcntl.LOCK_SH)  # whoever wants to `hold` it need not wait
+            fcntl.flock(self._fd, fcntl.LOCK_SH)  # so that `ImageStore.hold` does not block
             image = publish(
                 self._layout, self._path, self._fd, describe(self._fd, manifest.sha256), manifest
             )
@@ -163,7 +164,7 @@ class Arriving:
         return image
 
     def close(self) -> None:
-        """Close the file; what has arrived is kept and found by the next `arrive`."""
+        """Close the file and keep the received chunks for the next `arrive`."""
         self._end_threads()
         try:
             if not self._published:
@@ -173,7 +174,7 @@ class Arriving:
             os.close(self._fd)
 
     def discard(self) -> None:
-        """Close the file, and remove what arrived."""
+        """Close the file and delete the received chunks."""
         self._end_threads()
         try:
             if not self._published:
@@ -200,7 +201,7 @@ class Arriving:
             self._hash.added()
 
     def _contradiction(self) -> BlixardError:
-        """Why the whole has another hash although every chunk had its own."""
+        """Return the error for a wrong SHA-256, and mark chunks corrupted on disk as missing."""
         manifest = self.manifest
         lost = [
             index
@@ -225,19 +226,20 @@ class Arriving:
 
 
 def arrive(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> Arriving:
-    """Begin to take an image in, or go on where it was interrupted.
+    """Start or resume receiving an image.
 
-    Takes as long as hashing what is there, where that was not left in order.
+    After an unclean shutdown, this call takes as long as hashing the data already received.
 
     :param root: the directory of the image store.
     :param is_confirmed: see `FetchOrder`.
-    :raises BlixardError: CONFLICT when it is arriving already; RESOURCE_EXHAUSTED; INTERNAL.
+    :raises BlixardError: CONFLICT if the image is already being received; RESOURCE_EXHAUSTED;
+        INTERNAL.
     """
     layout = Layout(root)
     with storage_errors(root, "begin to take in an image", needed_bytes=manifest.size_bytes):
         fd = resuming.open_locked(layout, manifest)
         try:
-            # What lay on the disk meanwhile may have changed there, also where holes should be.
+            # Data from an earlier run may have changed on disk, even where holes are expected.
             is_empty = next_data(fd, 0, manifest.size_bytes) == manifest.size_bytes
             done = resuming.recover(layout, manifest, fd)
             hashes_whole = not (is_confirmed and is_empty and not done)
@@ -252,7 +254,7 @@ def arrive(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> Arr
 
 
 def _write_sparse(fd: int, data: bytes | memoryview, offset: int) -> None:
-    """Write chunks where they belong; their blocks of zeros are holes there already."""
+    """Write chunks at `offset`, skipping zero blocks, which are already holes in the file."""
     view = memoryview(data)
     for start, stop in data_runs(view):
         write_all(fd, view[start:stop], offset + start)

@@ -1,4 +1,4 @@
-"""A set of small numbers, such as those of the chunks that are here. Pure."""
+"""Provides a compact set of small integers, such as chunk indexes. No I/O."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ _ONES = re.compile("1+")
 
 
 class Bitmap:
-    """Which of the numbers from 0 to `size` - 1 are in it. One bit each, whatever is in it.
+    """A set of the integers from 0 to `size` - 1, stored as one bit per integer.
 
-    Adding and looking up take the same time in any size. `|`, `&` and `-` make a new one out of
-    two of the same size.
+    Adding and lookup take constant time. `|`, `&` and `-` combine two bitmaps of the same size
+    into a new bitmap.
     """
 
     __slots__ = ("_bits", "size")
@@ -29,48 +29,48 @@ class Bitmap:
 
     @classmethod
     def full(cls, size: int) -> Self:
-        """One with every number."""
+        """Return a bitmap that contains every number."""
         return cls._of(size, (1 << size) - 1)
 
     @classmethod
     def _of(cls, size: int, value: int) -> Self:
-        made = cls.__new__(cls)
-        made.size = size
-        made._bits = bytearray(value.to_bytes(-(-size // 8), "little"))
-        return made
+        bitmap = cls.__new__(cls)
+        bitmap.size = size
+        bitmap._bits = bytearray(value.to_bytes(-(-size // 8), "little"))
+        return bitmap
 
     @classmethod
     def decode(cls, data: bytes | memoryview, size: int) -> Self:
-        """What `encode` gave, from a disk or a stranger.
+        """Decode the output of `encode`. The data may be untrusted.
 
-        :param size: what its size must be.
-        :raises BlixardError: INVALID_ARGUMENT, field ``bitmap``, when it is no set of such numbers.
+        :param size: the expected size of the bitmap.
+        :raises BlixardError: INVALID_ARGUMENT, field ``bitmap``, if the data is invalid.
         """
         wanted = -(-size // 8)
         bits = unpacked(data, wanted, "bitmap")
         if len(bits) != wanted or (size % 8 and bits[-1] >> size % 8):
             raise invalid("bitmap", f"it is no set of numbers below {size}")
-        made = cls.__new__(cls)
-        made.size = size
-        made._bits = bytearray(bits)
-        return made
+        bitmap = cls.__new__(cls)
+        bitmap.size = size
+        bitmap._bits = bytearray(bits)
+        return bitmap
 
     def encode(self) -> bytes:
-        """Its compact form, for the wire and the disk: long runs take next to nothing."""
+        """Return the compressed form for the network and the disk. Long runs compress well."""
         return packed(self._bits)
 
     def add(self, number: int) -> None:
-        """Put a number in; it may be in already. :raises IndexError: when there is none such."""
+        """Add a number. :raises IndexError: if the number is out of range."""
         self._check(number)
         self._bits[number >> 3] |= 1 << (number & 7)
 
     def part(self, numbers: range) -> int:
-        """Which of some numbers in a row are in it, as bits: 1 for the first of them."""
+        """Return the members within a range as a bit mask; the lowest bit is the first number."""
         value = int.from_bytes(self._bits[numbers.start >> 3 : (numbers.stop + 7) >> 3], "little")
         return value >> (numbers.start & 7) & (1 << len(numbers)) - 1
 
     def add_all(self, numbers: range) -> None:
-        """Put some numbers in a row in. :raises IndexError: when there are none such."""
+        """Add a range of numbers. :raises IndexError: if a number is out of range."""
         self._check(numbers.start)
         self._check(numbers.stop - 1)
         start, stop = numbers.start >> 3, (numbers.stop + 7) >> 3
@@ -79,7 +79,7 @@ class Bitmap:
         self._bits[start:stop] = value.to_bytes(stop - start, "little")
 
     def discard(self, number: int) -> None:
-        """Take a number out, if it is in. :raises IndexError: when there is none such."""
+        """Remove a number if present. :raises IndexError: if the number is out of range."""
         self._check(number)
         self._bits[number >> 3] &= ~(1 << (number & 7))
 
@@ -91,12 +91,12 @@ class Bitmap:
         return 0 <= number < self.size and bool(self._bits[number >> 3] >> (number & 7) & 1)
 
     def count(self) -> int:
-        """How many numbers are in it."""
+        """Return the number of members."""
         return self._value().bit_count()
 
     def runs(self) -> Iterator[tuple[int, int]]:
-        """Its runs of consecutive numbers in order, each as ``(start, stop)``."""
-        # Lowest number first. The text is scanned in C, where a look at each bit would take long.
+        """Yield each run of consecutive members as ``(start, stop)``, in ascending order."""
+        # The regular expression scans in C, which is much faster than testing each bit in Python.
         for found in _ONES.finditer(format(self._value(), "b")[::-1]):
             yield found.span()
 
@@ -112,7 +112,7 @@ class Bitmap:
             return NotImplemented
         return self.size == other.size and self._bits == other._bits
 
-    __hash__ = None  # type: ignore[assignment]  # it changes
+    __hash__ = None  # type: ignore[assignment]  # a bitmap is mutable
 
     def __or__(self, other: Bitmap) -> Self:
         return self._of(self.size, self._value() | self._same(other))
@@ -124,7 +124,7 @@ class Bitmap:
         return self._of(self.size, self._value() & ~self._same(other))
 
     def copy(self) -> Self:
-        """One of its own with the same numbers."""
+        """Return an independent copy."""
         return self._of(self.size, self._value())
 
     def _same(self, other: Bitmap) -> int:

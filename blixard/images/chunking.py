@@ -1,4 +1,4 @@
-"""How the bytes of a file become the chunks of its manifest. Pure."""
+"""Splits a byte stream into chunks and computes its manifest. No I/O."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from blixard.images.manifest import CHUNK_BYTES, HASHES, Kind, Manifest, chunk_d
 
 
 class Chunker:
-    """Takes a file's bytes in order and gives the digests of its chunks.
+    """Computes the chunk digests of a file from its bytes, fed in order.
 
-    Whole chunks of zeros are not hashed.
+    Complete all-zero chunks use a cached digest instead of being hashed.
     """
 
     def __init__(self, chunk_bytes: int = CHUNK_BYTES, kind: Kind = Kind.SHA256) -> None:
@@ -17,16 +17,16 @@ class Chunker:
         self._digests = bytearray()
         self._zeros = bytes(chunk_bytes)
         self._size = 0
-        self._begun = HASHES[kind]()  # of the chunk that is not yet whole
+        self._begun = HASHES[kind]()  # the hash of the current, incomplete chunk
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
-        """Take in the next bytes."""
+        """Append the next bytes."""
         rest = memoryview(data)
         while rest:
             room = self._chunk_bytes - self._size % self._chunk_bytes
             part = rest[:room]
             if len(part) == self._chunk_bytes:
-                if self._zeros.startswith(part):  # which ends at the first other byte
+                if self._zeros.startswith(part):  # stops at the first non-zero byte
                     self._digests += zero_digest(len(part), self._kind)
                 else:
                     self._digests += chunk_digest(part, self._kind)
@@ -38,7 +38,7 @@ class Chunker:
             rest = rest[room:]
 
     def feed_zeros(self, length: int) -> None:
-        """Take in ``length`` zeros."""
+        """Append ``length`` zero bytes."""
         head = min(length, -self._size % self._chunk_bytes)
         self.feed(bytes(head))
         whole, tail = divmod(length - head, self._chunk_bytes)
@@ -47,7 +47,7 @@ class Chunker:
         self.feed(bytes(tail))
 
     def finish(self, sha256: str) -> Manifest:
-        """The manifest of what was taken in, whose SHA-256 is given."""
+        """Return the manifest of the bytes fed, given their SHA-256."""
         if self._size % self._chunk_bytes:
             self._end_chunk()
         return Manifest(

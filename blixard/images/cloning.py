@@ -1,4 +1,4 @@
-"""Sharing blocks between files, where the file system can (XFS, btrfs): a copy that takes no room.
+"""Creates reflinks: copies that share disk blocks, on file systems such as XFS and btrfs.
 
 Source: ioctl_ficlonerange(2).
 """
@@ -10,15 +10,15 @@ import fcntl
 import struct
 
 _FICLONERANGE = 0x4020940D
-_RANGE = struct.Struct("=qQQQ")  # struct file_clone_range: fd, offset, length, offset there
+_RANGE = struct.Struct("=qQQQ")  # struct file_clone_range: fd, offset, length, target offset
 
 _CANNOT = (errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ENOSYS)
 
 
 def clone_range(source: int, offset: int, length: int, target: int, target_offset: int) -> bool:
-    """Let ``target`` have the bytes that ``source`` has; False where they are to be copied.
+    """Reflink a range of ``source`` into ``target``; return False if the caller must copy instead.
 
-    :raises OSError: from the disk.
+    :raises OSError: on a disk error.
     """
     try:
         fcntl.ioctl(target, _FICLONERANGE, _RANGE.pack(source, offset, length, target_offset))

@@ -1,4 +1,4 @@
-"""Bytes that are to be those of an image that is here already: compared, and not stored again."""
+"""Verifies an upload against an image that is already stored, without storing it again."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ if TYPE_CHECKING:
 
 
 class Comparison:
-    """Takes in bytes as an `Upload` does, for an image whose hash was given and that is here.
+    """Replaces `Upload` when the store already has an image with the expected hash.
 
-    A source is read whole even so: who gives one means its bytes, and the hash may be an old one.
+    The source is still read completely: the user asked for the source's content, and the given
+    hash may be out of date.
 
-    :param size: the bytes to come, or None when that is not known.
-    :param look: the image as it is in the store, or None.
+    :param look: returns the stored image with the given hash, or None.
+    :param size: the expected number of bytes, or None if unknown.
     """
 
     def __init__(
@@ -43,7 +44,7 @@ class Comparison:
         self._open = True
 
     async def write(self, data: bytes) -> None:
-        """As Upload.write."""
+        """Hash the next bytes; see `Upload.write`."""
         self._check_open()
         self._arrived += len(data)
         if self._size is not None and self._arrived > self._size:
@@ -54,7 +55,7 @@ class Comparison:
         await in_thread(lambda: self._sha256.update(data))
 
     async def copy_from(self, fd: int, progress: Progress | None) -> None:
-        """As Upload.copy_from."""
+        """Hash an open file; see `Upload.copy_from`."""
         self._check_open()
         work = Rehash(fd)
         while await in_thread(work.step):
@@ -65,7 +66,7 @@ class Comparison:
         self._arrived, self._hexdigest = work.done_bytes, work.hexdigest
 
     async def commit(self) -> StoredImage:
-        """The image that has these bytes. :raises BlixardError: as Upload.commit."""
+        """Return the matching stored image. :raises BlixardError: as `Upload.commit` does."""
         self._check_open()
         self._open = False
         if self._size is not None and self._arrived < self._size:
@@ -83,11 +84,11 @@ class Comparison:
         return image
 
     async def abort(self) -> None:
-        """There is nothing to remove."""
+        """End the comparison. There is no file to remove."""
         self._open = False
 
     async def interrupt(self) -> None:
-        """Nor anything to keep."""
+        """End the comparison. There is no data to keep for resuming."""
         await self.abort()
 
     async def __aenter__(self) -> Self:

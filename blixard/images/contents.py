@@ -1,6 +1,6 @@
-"""What patches are made of and point into: chunks, or what is in a compressed image's clusters.
+"""Splits images into the parts that delta patches refer to: chunks or decompressed clusters.
 
-Packed bytes have next to nothing in common with an older version's, what is in them has.
+Two versions of a compressed image share almost no bytes, but their decompressed clusters do.
 """
 
 from __future__ import annotations
@@ -13,31 +13,31 @@ from blixard.images.clusters import MOST_CLUSTER_BYTES, Clusters, find_clusters
 from blixard.images.manifest import Manifest
 
 _LEAST_PACKED_BYTES = 2048
-"""A cluster that takes less costs more time than it saves bytes."""
+"""Patching a smaller compressed cluster costs more time than the saved bytes are worth."""
 
 
 class Contents(Protocol):
-    """An older image, as patches point into it. Its parts have numbers from 0 on."""
+    """An older image that patches refer to, as parts numbered from 0."""
 
     count: int
 
     def numbers(self) -> Sequence[int]:
-        """The parts that there is something in."""
+        """Return the numbers of the parts that contain data."""
         ...
 
     def read(self, number: int) -> bytes:
-        """A part. :raises OSError: from the disk."""
+        """Return the bytes of a part. :raises OSError: on a disk error."""
         ...
 
     def is_sound(self, number: int) -> bool:
-        """Whether a part is surely what it was when the image was stored."""
+        """Return whether a part is known to be unchanged since the image was stored."""
         ...
 
 
 class Chunks:
-    """The parts of most images: their chunks.
+    """The `Contents` of an uncompressed image: each part is a chunk.
 
-    :param fd: stays the caller's.
+    :param fd: remains owned by the caller.
     """
 
     def __init__(self, manifest: Manifest, fd: int) -> None:
@@ -46,16 +46,16 @@ class Chunks:
         self._fd = fd
 
     def numbers(self) -> Sequence[int]:
-        """The chunks that are not all zeros."""
+        """Return the indexes of the chunks that are not all zeros."""
         return [number for number in range(self.count) if not self._manifest.is_zero(number)]
 
     def read(self, number: int) -> bytes:
-        """A chunk."""
+        """Return the bytes of a chunk."""
         length = self._manifest.length(number)
         return os.pread(self._fd, length, number * self._manifest.chunk_bytes)
 
     def is_sound(self, number: int) -> bool:
-        """Whether a chunk has its digest."""
+        """Return whether a chunk matches its digest."""
         try:
             return self._manifest.matches(number, self.read(number))
         except OSError:
@@ -63,37 +63,37 @@ class Chunks:
 
 
 class Unpacked:
-    """The parts of a compressed image: what is in its clusters."""
+    """The `Contents` of a compressed image: each part is a decompressed cluster."""
 
     def __init__(self, clusters: Clusters) -> None:
         self.count = len(clusters.offsets)
         self._clusters = clusters
 
     def numbers(self) -> Sequence[int]:
-        """All of them."""
+        """Return the numbers of all clusters."""
         return range(self.count)
 
     def read(self, number: int) -> bytes:
-        """What is in a cluster."""
+        """Return the decompressed content of a cluster."""
         return self._clusters.read(number)[0]
 
     def is_sound(self, number: int) -> bool:
-        """Not known: where it lies is told by tables that may have rotted as well."""
+        """Return False, because the qcow2 tables that locate the cluster may be corrupt too."""
         return False
 
 
 def contents_of(manifest: Manifest, fd: int) -> Contents:
-    """The parts of a stored image, the same on all nodes. :raises OSError: from the disk."""
+    """Return a stored image's parts, which are the same on all nodes. :raises OSError:"""
     clusters = find_clusters(fd, manifest.size_bytes)
     return Chunks(manifest, fd) if clusters is None else Unpacked(clusters)
 
 
 class Slice(NamedTuple):
-    """Some bytes of a file, and what they come from.
+    """A range of a file's bytes, with the cluster content that they were compressed from.
 
-    :param data: the bytes.
-    :param content: what gives them when it is packed, from byte ``start`` on; None: they are
-        not packed.
+    :param data: the bytes in the file.
+    :param content: compressing this yields `data`, starting at byte ``start`` of the result.
+        None if `data` is not treated as compressed.
     """
 
     data: memoryview
@@ -102,11 +102,11 @@ class Slice(NamedTuple):
 
 
 def slices(clusters: Clusters, offset: int, data: memoryview) -> Iterator[Slice]:
-    """Bytes that a compressed image has at an offset, cut where its clusters begin and end.
+    """Split `data`, read at `offset` of a compressed image, at the cluster boundaries.
 
-    No slice comes from more than `MOST_CLUSTER_BYTES`.
+    No slice represents more than `MOST_CLUSTER_BYTES` of content.
 
-    :raises OSError: from the disk.
+    :raises OSError: on a disk error.
     """
     done, stop = offset, offset + len(data)
     for number in clusters.within(offset, stop):

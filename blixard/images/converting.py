@@ -1,4 +1,4 @@
-"""A disk of another hypervisor becomes a qcow2 file, by qemu-img in its sandbox."""
+"""Converts another hypervisor's disk to qcow2 by running qemu-img in a sandbox."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, kw_only=True)
 class Disk:
-    """A disk that lies in an open file, which the sandbox's user may read.
+    """A disk inside an open file that the sandbox user can read.
 
-    One in a tar archive is read where it lies. `is_bare`: the bytes are the disk's own, as
-    those before the footer of a fixed VHD are.
+    A disk in a tar archive is read in place. `is_bare` means that the bytes are raw disk content,
+    such as the part of a fixed VHD before the footer.
     """
 
     fd: int
@@ -39,7 +39,7 @@ class Disk:
     is_bare: bool = False
 
     def read(self, offset: int, count: int) -> bytes:
-        """Some of its bytes. Blocking; raises OSError."""
+        """Read bytes at an offset relative to the disk's start. Blocking; raises OSError."""
         return os.pread(self.fd, max(0, min(count, self.size - offset)), self.offset + offset)
 
 
@@ -56,13 +56,13 @@ async def convert(
     max_virtual_size_bytes: int,
     progress: Callable[[int], None],
 ) -> None:
-    """Write a disk as qcow2 into an empty file, which the sandbox's user may write.
+    """Write a disk as qcow2 into the empty file `target`, which the sandbox user can write.
 
-    :param progress: told how many of the disk's bytes are done.
-    :raises BlixardError: INVALID_ARGUMENT, field ``source``, where the disk is damaged, not whole
-        or too large; FAILED_PRECONDITION where qemu-img is not installed.
-    :raises OSError: where a file cannot be read or written.
-    :raises TimeoutError: past the limit.
+    :param progress: called with the number of source bytes converted so far.
+    :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the disk is damaged, incomplete
+        or too large; FAILED_PRECONDITION if qemu-img is not installed.
+    :raises OSError: if a file cannot be read or written.
+    :raises TimeoutError: if the time limit is exceeded.
     """
     if not disk.is_bare:
         await in_thread(lambda: foreign.check_whole(disk.form, disk.read, disk.size))
@@ -86,16 +86,16 @@ async def convert(
 
     info = msgspec.json.decode(await run("info", "--output=json", source), type=_Info)
     check_virtual_size(info.virtual_size, max_virtual_size_bytes)
-    if disk.form is Form.VMDK:  # the one way to learn that its tables point past its end
+    if disk.form is Form.VMDK:  # the only way to detect tables that point past the end of the file
         await run("check", "-q", source)
     await run("convert", "-p", "-O", "qcow2", source, fd_path(target), fds=(target,))
 
 
 def _described(disk: Disk) -> str:
-    """The disk for qemu-img: nothing is left for it to guess, or to look for."""
+    """Return a qemu-img source description that rules out format probing and backing files."""
     file: dict[str, object] = {"driver": "file", "filename": fd_path(disk.fd)}
     if disk.offset or disk.is_bare:
-        # Tar fills a member's last sector up with zeros.
+        # Tar pads a member's last sector with zeros.
         size = disk.size + -disk.size % foreign.SECTOR_BYTES
         file = {"driver": "raw", "offset": disk.offset, "size": size, "file": file}
     driver = "raw" if disk.is_bare else _DRIVERS.get(disk.form, disk.form.value)
@@ -104,16 +104,16 @@ def _described(disk: Disk) -> str:
 
 
 def _failure(form: Form, ended: Ended) -> Exception:
-    said = ended.errors.decode("utf-8", "replace")
-    # Not for the caller: QEMU quotes from a file that nobody has vouched for.
-    _log.warning("qemu-img cannot convert an image", status=ended.status, said=said[-2000:])
+    stderr = ended.errors.decode("utf-8", "replace")
+    # Only log the output: QEMU may quote from the untrusted file.
+    _log.warning("qemu-img cannot convert an image", status=ended.status, said=stderr[-2000:])
     if (known := ended.as_os_error()) is not None:
         return known
-    if form is Form.VHDX and "log that needs to be replayed" in said:
+    if form is Form.VHDX and "log that needs to be replayed" in stderr:
         return invalid(
             "source", "the VHDX was not closed cleanly; repair it: qemu-img check -r all SOURCE"
         )
-    if form is Form.VHDX and "Operation not supported" in said:
+    if form is Form.VHDX and "Operation not supported" in stderr:
         return invalid(
             "source",
             "the VHDX holds the changes since a checkpoint, or has sectors of 4 KiB: have Hyper-V "

@@ -1,4 +1,4 @@
-"""Reading a file that may have holes into an importer, a slice at a time."""
+"""Copies a possibly sparse file into an `Importer`, one slice at a time."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from blixard.images.preparing import form_of
 from blixard.model.errors import BlixardError, Code, invalid
 
 SLICE_BYTES = 32 * BUFFER_BYTES
-"""What one `FileCopy.step` takes in: long enough to hide the hop between threads, short enough
-for a prompt cancellation."""
+"""Bytes per `FileCopy.step`: enough to amortize the thread switch, and few enough for prompt
+cancellation."""
 
 
 def precheck(
@@ -24,12 +24,12 @@ def precheck(
     max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
     any_form: bool = False,
 ) -> int:
-    """What a copy of the file will take on disk, going by the source's own allocation, in bytes.
+    """Validate a source file and estimate the bytes that a copy needs, from its allocated size.
 
-    :param any_form: it may be in a form that is not stored as it is.
-    :raises BlixardError: INVALID_ARGUMENT when it is not a regular file, or `probe` refuses it:
-        known before the first of many gigabytes is copied.
-    :raises OSError: when it cannot be read.
+    :param any_form: also accept formats that have to be unpacked or converted.
+    :raises BlixardError: INVALID_ARGUMENT if the source is not a regular file or `probe` rejects
+        it. Checking first avoids copying gigabytes in vain.
+    :raises OSError: if the file cannot be read.
     """
     facts = os.fstat(fd)
     if not stat.S_ISREG(facts.st_mode):
@@ -45,17 +45,17 @@ def precheck(
 
 
 class FileCopy:
-    """Copies an open regular file into an importer. Blocking, but for a slice at a time.
+    """Copies an open regular file into an importer. Each blocking `step` copies one slice.
 
-    Holes of the source are found with SEEK_HOLE and hashed without reading the disk. The file's
-    position moves; the descriptor stays the caller's.
+    Holes in the source are found with SEEK_HOLE and hashed without reading the disk. The file
+    position changes. The descriptor remains owned by the caller.
     """
 
     def __init__(self, fd: int, importer: Importer) -> None:
         self._fd = fd
         self._importer = importer
         self._before = os.fstat(fd)
-        self._data_end = 0  # bytes before this offset and after the current one are no hole
+        self._data_end = 0  # the end of the current data extent
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_SEQUENTIAL)
 
     @property
@@ -65,13 +65,13 @@ class FileCopy:
 
     @property
     def done(self) -> bool:
-        """Whether every byte has been taken in."""
+        """Whether every byte has been copied."""
         return self._importer.size >= self.size
 
     def step(self) -> None:
-        """Take in up to `SLICE_BYTES` more.
+        """Copy up to `SLICE_BYTES` more bytes.
 
-        :raises BlixardError: FAILED_PRECONDITION when the source became shorter.
+        :raises BlixardError: FAILED_PRECONDITION if the source has shrunk.
         :raises OSError: from the source or the destination.
         """
         stop = min(self._importer.size + SLICE_BYTES, self.size)
@@ -89,12 +89,12 @@ class FileCopy:
             self._importer.buffer_filled(count)
 
     def check_unchanged(self) -> None:
-        """As the function, since the copy began."""
+        """Raise BlixardError if the source has changed since the copy began."""
         check_unchanged(self._fd, self._before)
 
 
 def check_unchanged(fd: int, before: os.stat_result) -> None:
-    """Compare a source's length and modification time with those before it was read.
+    """Check that a source still has the length and modification time recorded in `before`.
 
     :raises BlixardError: FAILED_PRECONDITION, field ``source``.
     """

@@ -1,7 +1,7 @@
-"""Reading through the tables of a qcow2 image with QEMU, in its sandbox, before it is stored.
+"""Checks the tables of a qcow2 image with a sandboxed qemu-img before the image is stored.
 
-`qcow2` judges the header alone. What the tables say is judged by the program that will read them,
-while no guest depends on it yet and where a hole in its parser gains nothing.
+`blixard.images.qcow2` validates only the header. The tables are validated by QEMU's own parser,
+before any guest depends on the image, and in a sandbox where exploiting the parser gains nothing.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from blixard.model.errors import BlixardError, Code, invalid
 from blixard.security.sandbox import Limits, Sandbox, fd_path
 
 LIMITS = Limits(wall_seconds=600.0, cpu_seconds=300, memory_bytes=1 << 30, file_bytes=0)
-"""1 GiB counts the clusters of a file of 16 TiB, at the usual 64 KiB each, with room to spare."""
+"""1 GiB of memory is ample for counting the clusters of a 16 TiB file with 64 KiB clusters."""
 
 CONCURRENCY = 2
-_LEAKED = 3  # qemu-img(1), check: clusters that nothing refers to, which harms nobody
+_LEAKED = 3  # exit status of `qemu-img check` for leaked clusters, which are harmless
 
 _REWRITE = "write its tables anew: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
 
@@ -26,7 +26,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Examiner:
-    """Examines images, a few at a time."""
+    """Runs `qemu-img check` on images, at most `CONCURRENCY` at a time."""
 
     def __init__(
         self, sandbox: Sandbox, *, program: str = "qemu-img", limits: Limits = LIMITS
@@ -37,18 +37,18 @@ class Examiner:
         self._turns = asyncio.Semaphore(CONCURRENCY)
 
     async def __call__(self, fd: int) -> None:
-        """Read the tables of a qcow2 file that everybody may read; no other file is opened.
+        """Check the tables of a world-readable qcow2 file. No other file is opened.
 
-        :raises BlixardError: INVALID_ARGUMENT, field ``source``, where QEMU finds errors or cannot
-            come to an end within its limits; FAILED_PRECONDITION where it is not installed.
+        :raises BlixardError: INVALID_ARGUMENT, field ``source``, if qemu-img finds errors or
+            exceeds its limits; FAILED_PRECONDITION if qemu-img is not installed.
         """
         file = {"driver": "file", "filename": fd_path(fd)}
         image = json.dumps({"driver": "qcow2", "backing": None, "file": file})
-        words = ("check", "-q", f"json:{image}")
+        arguments = ("check", "-q", f"json:{image}")
         try:
             async with self._turns:
                 ended = await self._sandbox.run(
-                    self._program, words, fds=(fd,), limits=self._limits
+                    self._program, arguments, fds=(fd,), limits=self._limits
                 )
         except FileNotFoundError as error:
             raise BlixardError(
@@ -61,9 +61,11 @@ class Examiner:
                 f"the tables of the qcow2 image were not read within {seconds}; {_REWRITE}",
             ) from error
         if ended.status not in {0, _LEAKED}:
-            said = (ended.output + ended.errors).decode("utf-8", "replace")
-            # Not for the caller: QEMU quotes from a file that nobody has vouched for.
-            _log.warning("an image is refused by qemu-img", status=ended.status, said=said[-2000:])
+            output = (ended.output + ended.errors).decode("utf-8", "replace")
+            # Only log the output: QEMU may quote from the untrusted file.
+            _log.warning(
+                "an image is refused by qemu-img", status=ended.status, said=output[-2000:]
+            )
             raise invalid("source", _refusal(ended.status, self._limits))
 
 

@@ -1,4 +1,4 @@
-"""Where the data of a file with holes is. Blocking; raises OSError."""
+"""Finds the data extents of a sparse file. Blocking; raises OSError."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 
 def data_extents(fd: int, size: int) -> Iterator[tuple[int, int]]:
-    """The stretches ``(start, stop)`` of the first ``size`` bytes that are no holes, in order."""
+    """Yield the data extents ``(start, stop)`` within the first ``size`` bytes, in order."""
     stop = 0
     while (start := next_data(fd, stop, size)) < size:
         stop = min(data_end(fd, start, size), size)
@@ -16,19 +16,19 @@ def data_extents(fd: int, size: int) -> Iterator[tuple[int, int]]:
 
 
 def next_data(fd: int, offset: int, size: int) -> int:
-    """Where the next data at or after ``offset`` begins; ``size`` when there is none."""
+    """Return the offset of the next data at or after ``offset``, or ``size`` if there is none."""
     try:
         return os.lseek(fd, offset, os.SEEK_DATA)
     except OSError as error:
-        if error.errno == errno.ENXIO:  # a hole to the end
+        if error.errno == errno.ENXIO:  # the rest of the file is a hole
             return size
-        if error.errno == errno.EINVAL:  # the file system knows of no holes: all is data
+        if error.errno == errno.EINVAL:  # the file system does not report holes
             return offset
         raise
 
 
 def data_end(fd: int, offset: int, size: int) -> int:
-    """Where the data at ``offset`` ends; ``size`` where the file system knows of no holes."""
+    """Return the end of the data extent at ``offset``, or ``size`` if holes are not reported."""
     try:
         return os.lseek(fd, offset, os.SEEK_HOLE)
     except OSError as error:

@@ -1,4 +1,4 @@
-"""What the operating system's errors mean to somebody who stores an image."""
+"""Translates operating system errors in the image store into BlixardError."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 
 
 def free_bytes(directory: Path) -> int:
-    """Bytes the file system of ``directory`` still gives to an unprivileged writer."""
+    """Return the bytes available to an unprivileged user on the file system of ``directory``."""
     facts = os.statvfs(directory)
     return facts.f_bavail * facts.f_frsize
 
@@ -23,11 +23,11 @@ def free_bytes(directory: Path) -> int:
 def storage_errors(root: Path, doing: str, *, needed_bytes: int | None = None) -> Iterator[None]:
     """Translate every OSError from the block into a chained BlixardError.
 
-    :param root: the store's directory, to be named.
-    :param doing: what was tried, as in "cannot ...".
-    :param needed_bytes: the space that ``doing`` takes in all, where it is known.
-    :raises BlixardError: RESOURCE_EXHAUSTED when the disk or a quota is full or the file system
-        holds no file so large; INTERNAL for everything else.
+    :param root: the store's directory, for the message.
+    :param doing: the attempted action, worded to follow "cannot".
+    :param needed_bytes: the total space that the action needs, if known.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the disk or a quota is full or the file is too
+        large for the file system; INTERNAL for everything else.
     """
     try:
         yield
@@ -43,7 +43,7 @@ def storage_errors(root: Path, doing: str, *, needed_bytes: int | None = None) -
 
 
 def no_space(root: Path, needed_bytes: int | None, free: int) -> BlixardError:
-    """The RESOURCE_EXHAUSTED error of a full file system."""
+    """Return the RESOURCE_EXHAUSTED error for a full file system."""
     needed = "an unknown number of" if needed_bytes is None else str(needed_bytes)
     return BlixardError(
         Code.RESOURCE_EXHAUSTED,

@@ -1,7 +1,7 @@
-"""The reasons to refuse a disk of another hypervisor before qemu-img reads it. Pure.
+"""Validates another hypervisor's disk before qemu-img reads it. Does no I/O of its own.
 
-qemu-img follows the names of other files that a VMDK holds, takes a differencing VHD for a whole
-disk, and reads zeros where a file was cut short. Each would give a wrong disk without a word.
+qemu-img follows file names inside a VMDK, treats a differencing VHD as a complete disk, and reads
+zeros past the end of a truncated file. Each case would silently produce a wrong disk.
 
 Sources: VMware's Virtual Disk Format 5.0, Microsoft's Virtual Hard Disk Image Format
 Specification, and QEMU's ``block/vdi.c``.
@@ -17,12 +17,12 @@ from blixard.images.forms import FLATTEN, Form
 from blixard.model.errors import BlixardError, invalid
 
 Read = Callable[[int, int], bytes]
-"""So many bytes (the second) at an offset (the first); fewer at the file's end."""
+"""Reads bytes, given an offset and a count. Returns fewer bytes at the end of the file."""
 
 SECTOR_BYTES = 512
 _DESCRIPTOR_BYTES_MAX = 1 << 20
 
-_VMDK = struct.Struct("<12xQ8xQQ")  # capacity; the descriptor's offset and length: in sectors
+_VMDK = struct.Struct("<12xQ8xQQ")  # capacity, descriptor offset, descriptor length (in sectors)
 _TABLES_OFFSET, _TABLES_AT_END = slice(56, 64), b"\xff" * 8  # gdOffset, GD_AT_END
 _VDI = struct.Struct("<76xI264xI28xI8xI")  # type, offset of data, block size, blocks allocated
 _VHD = struct.Struct(">8s40xQ4xI")  # cookie, current size, type
@@ -33,14 +33,14 @@ _MERGE = "have its hypervisor export or clone it to one file, and import that"
 
 
 def is_fixed_vhd(last_sector: bytes, size: int) -> bool:
-    """Whether a file that begins like a raw disk is one with a VHD's footer after it."""
+    """Return whether a file is a fixed VHD: raw disk content followed by a VHD footer."""
     if len(last_sector) < SECTOR_BYTES:
         return False
     return _VHD.unpack_from(last_sector) == (b"conectix", size - SECTOR_BYTES, _VHD_FIXED)
 
 
 def check_whole(form: Form, read: Read, size: int) -> None:
-    """Whether a file of ``size`` bytes has all of its disk, and needs no other.
+    """Check that a file of ``size`` bytes holds a complete disk and needs no other file.
 
     :raises BlixardError: INVALID_ARGUMENT, field ``source``.
     """
@@ -64,12 +64,12 @@ def check_whole(form: Form, read: Read, size: int) -> None:
 
 
 def vmdk_capacity(header: bytes) -> int:
-    """The size in bytes of the disk in a VMDK that passed `check_whole`."""
+    """Return the size in bytes of the disk in a VMDK that passed `check_whole`."""
     return int(_VMDK.unpack_from(header)[0]) * SECTOR_BYTES
 
 
 def cut_short(form: Form) -> BlixardError:
-    """The refusal of a file that ends too early."""
+    """Return the error for a truncated file."""
     return invalid("source", f"the {form.name} file is damaged or cut short: get it again")
 
 
@@ -82,7 +82,7 @@ def _check_vmdk(header: bytes, read: Read, size: int) -> None:
     whole = re.search(rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor)
     if not capacity or not whole:
         raise invalid("source", f"the VMDK is one of several files that make a disk; {FLATTEN}")
-    # A stream that VMware wrote has its tables at the end, and then an end marker of zeros.
+    # A stream written by VMware ends with its tables, followed by an end marker of zeros.
     if header[_TABLES_OFFSET] == _TABLES_AT_END and any(read(size - SECTOR_BYTES, 16)):
         raise cut_short(Form.VMDK)
     if re.search(rb"parentFileNameHint|parentCID\s*=\s*(?!\s|(?i:f{8}))", descriptor):

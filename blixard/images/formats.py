@@ -1,9 +1,9 @@
-"""What an image file is, decided from its first bytes and its length.
+"""Detects and validates an image's format from the file's first bytes and length.
 
-Only raw and qcow2 are stored. Everything else is refused with the command that converts it,
-and content that contradicts the declared format is refused too: a disk written by a guest can
-begin with any bytes, so a file taken in as raw must never be one that a later probe could read
-as qcow2 and follow to another file of the host.
+Only raw and qcow2 are stored. Other formats are rejected with the command that converts them.
+Content that contradicts the declared format is rejected too: a guest can write any bytes to the
+start of its disk, so a file accepted as raw must never be one that a later probe could read as
+qcow2 and follow to another file on the host.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat
 
 HEADER_BYTES = 4096
-"""How much of a file's beginning `probe` wants; a shorter file gives all of itself."""
+"""The number of leading bytes that `probe` needs. For a shorter file, pass the entire file."""
 
 MAX_VIRTUAL_SIZE_BYTES = 16 * 2**40
 
@@ -30,7 +30,7 @@ class FormatFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Foreign(msgspec.Struct, frozen=True):
-    """A recognised format that is not stored: its magic number, and what to do about it."""
+    """A recognised format that is not stored, with its magic number and conversion advice."""
 
     offset: int
     magic: bytes
@@ -71,9 +71,9 @@ _FOREIGN = (
 
 
 def parse_declared_format(declared: str) -> ImageFormat | None:
-    """The format a request names: ``raw``, ``qcow2``, or None for ``""`` (detect it).
+    """Parse the format in a request: ``raw``, ``qcow2``, or ``""`` (None) to detect the format.
 
-    :raises BlixardError: INVALID_ARGUMENT, field ``format``, for any other word.
+    :raises BlixardError: INVALID_ARGUMENT, field ``format``, for any other value.
     """
     if not declared:
         return None
@@ -91,13 +91,13 @@ def probe(
     declared: str = "",
     max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
 ) -> FormatFacts:
-    """The facts of an image, or the reason why it cannot be one.
+    """Validate an image and return its format and virtual size.
 
     :param header: the first ``min(size, HEADER_BYTES)`` bytes of the file.
     :param size: the file's length in bytes.
-    :param declared: ``raw``, ``qcow2``, or ``""`` to go by the content.
-    :raises BlixardError: INVALID_ARGUMENT; field ``format`` when the format is not stored or not
-        the declared one, field ``source`` when the content is damaged, reaches for other files,
+    :param declared: ``raw``, ``qcow2``, or ``""`` to detect the format from the content.
+    :raises BlixardError: INVALID_ARGUMENT; field ``format`` if the format is unsupported or differs
+        from the declared format, field ``source`` if the content is damaged, refers to other files,
         or describes a disk that is empty or too large.
     """
     wanted = parse_declared_format(declared)
@@ -113,14 +113,14 @@ def probe(
         _refuse_foreign(header)
         if wanted is ImageFormat.QCOW2:
             raise invalid("format", f"declared qcow2, but it begins with {header[:4].hex()!r}")
-        # QEMU shows a raw file to the guest in whole sectors, the last one filled up with zeros.
+        # QEMU pads a raw file with zeros to a multiple of the sector size.
         format_, virtual_size = ImageFormat.RAW, -(-size // SECTOR_BYTES) * SECTOR_BYTES
     check_virtual_size(virtual_size, max_virtual_size_bytes)
     return FormatFacts(format=format_, virtual_size_bytes=virtual_size)
 
 
 def check_virtual_size(virtual_size: int, max_virtual_size_bytes: int) -> None:
-    """:raises BlixardError: INVALID_ARGUMENT, field ``source``, for a disk of none or too many."""
+    """Raise INVALID_ARGUMENT, field ``source``, if the disk is empty or too large."""
     if virtual_size <= 0:
         raise invalid("source", "the image describes an empty disk: its virtual size is 0 bytes")
     if virtual_size > max_virtual_size_bytes:
@@ -134,12 +134,12 @@ def check_virtual_size(virtual_size: int, max_virtual_size_bytes: int) -> None:
 def _qcow2_size(header: bytes, size: int) -> int:
     parsed = qcow2.parse_header(header)
     qcow2.check_contained(parsed, size)
-    # QEMU counts a qcow2 disk in sectors and drops a fraction of one.
+    # QEMU rounds the size of a qcow2 disk down to a multiple of the sector size.
     return parsed.virtual_size_bytes // SECTOR_BYTES * SECTOR_BYTES
 
 
 def apparent_format(header: bytes) -> str:
-    """The format other than raw that `probe` takes these first bytes for; '' if there is none."""
+    """Return the name of the format that `probe` detects in `header`, or '' for raw."""
     known = (form.name for form in _FOREIGN if header.startswith(form.magic, form.offset))
     return next(known, ImageFormat.QCOW2.value if header.startswith(qcow2.MAGIC) else "")
 

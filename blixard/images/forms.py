@@ -1,7 +1,8 @@
-"""In which form a disk was published, told by a file's first bytes; or what it is instead. Pure.
+"""Recognises the disk, compression or archive format of an import source. No I/O.
 
-A raw disk can begin with anything, so only what is recognised is refused. `formats` judges what is
-stored, also long after its import; this judges what people bring.
+A raw disk can begin with any bytes, so only content that is known not to be a disk is rejected.
+This module classifies the files that users supply. `blixard.images.formats` validates the stored
+images, during and after their import.
 """
 
 from __future__ import annotations
@@ -12,11 +13,11 @@ from enum import StrEnum
 from blixard.model.errors import BlixardError, invalid
 
 HEADER_BYTES = 4096
-"""How much of a file's beginning tells what it is."""
+"""The number of leading bytes that `recognise` needs."""
 
 
 class Form(StrEnum):
-    """The outermost layer of a file."""
+    """The outermost format of a file."""
 
     RAW = "raw"
     QCOW2 = "qcow2"
@@ -51,7 +52,7 @@ _MAGIC = (
     (Form.VHDX, rb"vhdxfile"),
     (Form.XZ, rb"\xfd7zXZ\x00"),
     (Form.GZIP, rb"\x1f\x8b\x08"),
-    (Form.ZSTD, rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18\x04\0\0\0"),  # pzstd's first frame is a note
+    (Form.ZSTD, rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18\x04\0\0\0"),  # or pzstd's skippable frame
     (Form.BZIP2, rb"BZh[1-9]"),
     (Form.TAR, rb".{257}ustar(\x0000|  \0)"),
     (Form.ZIP, rb"PK(\x03\x04|\x05\x06)"),
@@ -102,27 +103,28 @@ _BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")
 
 
 def recognise(header: bytes, *, declared_raw: bool = False) -> Form:
-    """The form of the file that begins so.
+    """Return the format of the file that begins with `header`.
 
-    :param header: its first `HEADER_BYTES`, or all of a shorter one.
-    :param declared_raw: whoever brings it says that it is a raw disk. Then an archive is one, too,
-        and so is what looks like no disk: programs hand guests data that way.
-    :raises BlixardError: INVALID_ARGUMENT, field ``source``, for what is known to be no disk.
+    :param header: the first `HEADER_BYTES` of the file, or all of a shorter file.
+    :param declared_raw: the user declared a raw disk. Archives and content that is not a disk then
+        count as raw too, because programs use such disks to pass data to guests.
+    :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the content is known not to be a
+        usable disk.
     """
     for form, magic in _MAGIC:
         if re.match(magic, header, re.DOTALL):
             return Form.RAW if declared_raw and form in ARCHIVES else form
     if declared_raw:
         return Form.RAW
-    for magic, what in _OTHER_FILES:
+    for magic, description in _OTHER_FILES:
         if re.match(magic, header):
-            raise _is(what)
-    wide = header.startswith((b"\xff\xfe", b"\xfe\xff"))  # as PowerShell saves a page
+            raise _is(description)
+    wide = header.startswith((b"\xff\xfe", b"\xfe\xff"))  # PowerShell saves web pages as UTF-16
     text = header.decode("utf-16" if wide else "utf-8-sig", "replace").lstrip()
     if not _BINARY.search(text):
-        for pattern, what in _TEXTS:
+        for pattern, description in _TEXTS:
             if re.match(pattern, text, re.DOTALL | re.IGNORECASE):
-                raise _is(what)
+                raise _is(description)
     return Form.RAW
 
 

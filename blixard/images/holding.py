@@ -1,7 +1,8 @@
-"""Who needs a stored image, and who may remove it: `hold` and `claim` keep each other away.
+"""Locks stored images so that an image in use cannot be deleted.
 
-flock(2) on the image's file does, within this process and between processes; a process that dies
-lets go of what it held.
+A hold (shared lock, for use) and a claim (exclusive lock, for deletion) exclude each other. Both
+use flock(2) on the image file, which works within and between processes. The kernel releases the
+locks of a process that dies.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Holds:
-    """The holds and claims of one store, by the paths of its images.
+    """The image locks of one store, keyed by image path.
 
-    :param root: the store's directory, to be named in errors.
+    :param root: the store's directory, for error messages.
     """
 
     def __init__(self, root: Path) -> None:
@@ -30,11 +31,11 @@ class Holds:
 
     @asynccontextmanager
     async def claim(self, path: Path) -> AsyncIterator[bool]:
-        """Keep an image from being held; gives whether there is one.
+        """Lock an image exclusively, and yield whether the image exists.
 
-        Whoever wants to `hold` it waits for the end.
+        Callers of `hold` wait until the claim is released.
 
-        :raises BlixardError: FAILED_PRECONDITION when the image is held, or claimed already.
+        :raises BlixardError: FAILED_PRECONDITION if the image is held or already claimed.
         """
         if path in self._claims:
             raise _in_use(path)
@@ -51,12 +52,12 @@ class Holds:
 
     @asynccontextmanager
     async def hold(self, path: Path) -> AsyncIterator[None]:
-        """Keep an image from being claimed.
+        """Take a shared lock, which prevents the image from being claimed.
 
-        :raises BlixardError: NOT_FOUND when there is none.
+        :raises BlixardError: NOT_FOUND if the image does not exist.
         """
         while (claimed := self._claims.get(path)) is not None:
-            await claimed.wait()  # here, and not for the lock below, which would block a thread
+            await claimed.wait()  # waiting in flock instead would block a thread
         with storage_errors(self._root, f"hold image {path.name}"):
             fd = await in_thread(lambda: _open_locked(path, fcntl.LOCK_SH), undo=_close_if_open)
         if fd is None:
@@ -68,7 +69,7 @@ class Holds:
 
 
 def _open_locked(path: Path, operation: int) -> int | None:
-    """Open and flock an image that still has a name; None when there is none."""
+    """Open and flock an image; return None if the image does not exist or has been deleted."""
     while True:
         try:
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
@@ -81,7 +82,7 @@ def _open_locked(path: Path, operation: int) -> int | None:
         except BaseException:
             os.close(fd)
             raise
-        os.close(fd)  # deleted between the open and the lock; it may be back under a new inode
+        os.close(fd)  # deleted between open and flock; the path may have a new inode by now
 
 
 def _close_if_open(fd: int | None) -> None:

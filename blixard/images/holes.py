@@ -1,4 +1,4 @@
-"""Writing a file so that its blocks of zeros take no room."""
+"""Helps to write sparse files, in which blocks of zeros use no disk space."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ import os
 from collections.abc import Iterator
 
 BLOCK_BYTES = 4096
-"""Zero runs become holes in whole blocks of this size, the usual one of file systems."""
+"""The granularity of holes, which is the usual file system block size."""
 
 _ZEROS = bytes(1 << 20)
 
 
 def data_runs(data: bytes | bytearray | memoryview) -> Iterator[tuple[int, int]]:
-    """The runs ``(start, stop)`` of some bytes that must be written, in order.
+    """Yield the ranges ``(start, stop)`` of `data` that must be written, in order.
 
-    Blocks are counted from their start; a block of zeros belongs to no run, nor does a last,
-    shorter one.
+    Blocks are counted from the start of `data`. All-zero blocks are skipped, including a shorter
+    final block.
     """
     view, start = memoryview(data), 0
-    if len(view) <= len(_ZEROS) and _ZEROS.startswith(view):  # ends at the first other byte
+    if len(view) <= len(_ZEROS) and _ZEROS.startswith(view):  # stops at the first non-zero byte
         return
-    # Few blocks that are not zeros begin with one: the others need not be looked at.
+    # Few data blocks begin with a zero byte, so only blocks that do are compared in full.
     firsts, block = bytes(view[::BLOCK_BYTES]), -1
     while (block := firsts.find(0, block + 1)) >= 0:
         position = block * BLOCK_BYTES

@@ -1,12 +1,12 @@
-"""Bytes in, a sparse file, its SHA-256 and its manifest out, in bounded memory.
+"""Writes a byte stream to a sparse file and computes its SHA-256 and manifest, in bounded memory.
 
-The caller's thread finds zero blocks and writes the others, while a second thread hashes the whole
-and a third one the chunks: all release the GIL for their system calls and for hashing, and the disk
-writes meanwhile. So an import takes about as long as the slowest of them, which is the SHA-256.
+The caller's thread writes the non-zero blocks, a second thread hashes the file, and a third thread
+hashes the chunks. All three release the GIL for system calls and hashing, and the disk writes in
+parallel. An import therefore takes about as long as its slowest part, the SHA-256.
 
-There is no use for ``copy_file_range`` here: hashing needs every byte in memory anyway, and the
-write from there is the cheap half. A reflink would also tie the stored image to the allocation
-of a file somebody else owns, holes and all.
+``copy_file_range`` would not help: hashing needs every byte in memory anyway, and writing from
+memory is cheap by comparison. A reflink would also tie the stored image to the block allocation,
+including the holes, of a file that another user owns.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from blixard.images.manifest import Kind, Manifest
 from blixard.images.writeback import Writeback
 
 BUFFER_BYTES = 1 << 20
-_BUFFERS = 8  # so that the hash of the whole goes on while a write takes its time
+_BUFFERS = 8  # lets hashing continue during a slow write
 _HOLES_AHEAD_BYTES = _BUFFERS * BUFFER_BYTES
 
 _ZERO_BLOCK = bytes(BLOCK_BYTES)
@@ -34,13 +34,13 @@ _Update = Callable[[memoryview], None]
 
 
 class Importer:
-    """Writes one stream to an empty file, zero blocks left as holes, and hashes all of it.
+    """Writes one stream to an empty file, leaving zero blocks as holes, and hashes the stream.
 
-    Blocking, and for one caller at a time; its methods raise OSError from the file. Whoever
-    makes one calls `close`, on every path.
+    Blocking and not thread-safe. Methods raise OSError on file errors. The owner must always call
+    `close`.
 
-    :param fd: an empty file open for writing; it stays the caller's.
-    :param kind: of the manifest.
+    :param fd: an empty file open for writing; remains owned by the caller.
+    :param kind: the hash algorithm of the manifest.
     """
 
     def __init__(self, fd: int, *, with_sha512: bool = False, kind: Kind = Kind.SHA256) -> None:
@@ -53,38 +53,38 @@ class Importer:
             ThreadPoolExecutor(max_workers=1, thread_name_prefix=f"image-{what}")
             for what in (*(whole.name for whole in self._wholes), "chunks")
         ]
-        self._buffers = [bytearray(BUFFER_BYTES)]  # a small image needs no more
+        self._buffers = [bytearray(BUFFER_BYTES)]  # more are allocated on demand
         self._hashing: list[tuple[Future[None], ...]] = [()] * _BUFFERS
-        self._holes: deque[tuple[int, tuple[Future[None], ...]]] = deque()  # each from its offset
+        self._holes: deque[tuple[int, tuple[Future[None], ...]]] = deque()  # (offset, hash jobs)
         self._writeback = Writeback(fd)
         self.present_bytes = 0
-        """So much is in the file already: it is fed to be hashed, and not written again."""
+        """The length of the prefix that is already in the file. It is hashed but not rewritten."""
         self._slot = 0
         self._filled = 0
-        self._written = 0  # the file offset of the current buffer, always at a whole block
+        self._written = 0  # the file offset of the current buffer, always block-aligned
 
     @property
     def size(self) -> int:
-        """Bytes taken in so far, holes included."""
+        """The number of bytes fed so far, including holes."""
         return self._written + self._filled
 
     @property
     def room(self) -> int:
-        """Bytes that fit before the next one blocks on the file; at least 1."""
+        """The free bytes in the current buffer, at least 1. Filling the buffer causes a write."""
         return BUFFER_BYTES - self._filled
 
     def get_buffer(self) -> memoryview:
-        """The free part of the current buffer, to be read into; never empty."""
+        """Return the free part of the current buffer, to be read into. It is never empty."""
         return memoryview(self._buffers[self._slot])[self._filled :]
 
     def buffer_filled(self, count: int) -> None:
-        """Take in the first ``count`` bytes of the last `get_buffer`."""
+        """Append the first ``count`` bytes of the view that `get_buffer` returned last."""
         self._filled += count
         if self._filled == BUFFER_BYTES:
             self._flush()
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
-        """Take in the next bytes of the stream."""
+        """Append the next bytes of the stream."""
         rest = memoryview(data)
         while rest:
             count = min(len(rest), self.room)
@@ -93,7 +93,7 @@ class Importer:
             rest = rest[count:]
 
     def feed_zeros(self, length: int) -> None:
-        """Take in ``length`` zero bytes; whole blocks of them are hashed, but not looked at."""
+        """Append ``length`` zero bytes. Complete blocks are hashed but not scanned or written."""
         head = min(length, -self.size % BLOCK_BYTES)
         self.feed(memoryview(_ZERO_BLOCK)[:head])
         length -= head
@@ -101,7 +101,7 @@ class Importer:
         if whole:
             if self._filled:
                 self._flush()
-            # Else a large hole would be "taken in" long before its hash.
+            # Wait for the hashing threads, or `size` would run far ahead of them in a large hole.
             while self._holes and self._holes[0][0] < self._written - _HOLES_AHEAD_BYTES:
                 _wait(self._holes.popleft()[1])
             hashing = self._hash(
@@ -112,7 +112,7 @@ class Importer:
         self.feed(memoryview(_ZERO_BLOCK)[: length - whole])
 
     def settle(self) -> tuple[int, str]:
-        """How much of the stream is in the file, and the SHA-256 of that; more may follow."""
+        """Return the length and SHA-256 of the data written so far. Feeding may continue."""
         if self._filled and not self._filled % BLOCK_BYTES:
             self._flush()
         os.ftruncate(self._fd, self._written)
@@ -130,17 +130,17 @@ class Importer:
 
     @property
     def sha512(self) -> str:
-        """What `finish` found besides, if it was asked for; else ''."""
+        """The SHA-512 after `finish`, or '' if `with_sha512` was not set."""
         return "".join(whole.hexdigest() for whole in self._wholes[1:])
 
     @property
     def manifest(self) -> Manifest:
-        """What `finish` found besides."""
+        """The manifest, available after `finish`."""
         assert self._manifest is not None, "it is not finished"
         return self._manifest
 
     def close(self) -> None:
-        """End its threads; the importer is of no further use."""
+        """Stop the threads. The importer cannot be used afterwards."""
         self._writeback.close()
         for hasher in self._hashers:
             hasher.shutdown(wait=True, cancel_futures=True)
@@ -165,8 +165,10 @@ class Importer:
     def _hash(
         self, whole: Callable[[_Update], None], chunks: Callable[[], None]
     ) -> tuple[Future[None], ...]:
-        """Give each hashing thread its next work, in order."""
-        works: list[Callable[[], None]] = [partial(whole, one.update) for one in self._wholes]
+        """Queue the next job on each hashing thread. Each thread runs its jobs in order."""
+        works: list[Callable[[], None]] = [
+            partial(whole, file_hash.update) for file_hash in self._wholes
+        ]
         works.append(chunks)
         return tuple(hasher.submit(work) for hasher, work in zip(self._hashers, works, strict=True))
 

@@ -1,8 +1,8 @@
-"""What has arrived of an import, kept for a later one to go on with. Blocking; raises OSError.
+"""Keeps the data of an interrupted import so that it can be resumed. Blocking; raises OSError.
 
-The partial file gets a second name in `arriving/`, which outlives the first. There it ages, and
-gives way where room is needed, like what comes from other nodes: see `resuming`. A note beside it
-says how much of it is durable, and the hash of that.
+The partial file gets a hard link in `arriving/`, which outlives the original name. That link
+expires or is evicted like an incomplete transfer from other nodes; see `blixard.images.resuming`.
+A metadata file next to the link records the length and hash of the durable prefix.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from blixard.images import resuming
 from blixard.images.layout import Layout, sync_directory
 
 EVERY_BYTES = 256 << 20
-"""So much is lost at most where the daemon is killed, or the host fails."""
+"""The interval between saves: the most data that a daemon crash or host failure can lose."""
 
 
 class Kept(msgspec.Struct, frozen=True, kw_only=True):
-    """The beginning of a file.
+    """Describes the saved prefix of a file.
 
-    :param sha256: of the `size_bytes` that are here.
-    :param total_bytes: the whole file's length, where that is known.
-    :param etag: by which its server knows the file, or ''.
+    :param sha256: the hash of the first `size_bytes` bytes.
+    :param total_bytes: the length of the complete file, if known.
+    :param etag: the server's version identifier for the file, or ''.
     """
 
     size_bytes: int
@@ -37,9 +37,9 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Keeping:
-    """The place of one import.
+    """The saved resume data of one import.
 
-    :param key: says whose import of what it is.
+    :param key: identifies the importing user and the source.
     """
 
     def __init__(self, layout: Layout, key: str) -> None:
@@ -49,7 +49,7 @@ class Keeping:
         self._note = self._path.with_suffix(".map")
 
     def look(self) -> Kept | None:
-        """What is there to go on with."""
+        """Return the saved prefix, or None if there is nothing to resume."""
         with suppress(FileNotFoundError, msgspec.MsgspecError):
             kept = msgspec.json.decode(self._note.read_bytes(), type=Kept)
             facts = self._path.stat()
@@ -58,13 +58,13 @@ class Keeping:
         return None
 
     def take(self, kept: Kept, partial: Path) -> int | None:
-        """Make it a partial file again, as long as `kept` says; None where it is not to be had."""
+        """Link the saved prefix to `partial` and return its descriptor, or None if unavailable."""
         try:
             fd = os.open(self._path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
         except (FileNotFoundError, PermissionError):
             return None
         try:
-            with suppress(BlockingIOError, FileNotFoundError):  # somebody else was first
+            with suppress(BlockingIOError, FileNotFoundError):  # another import took the file first
                 fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 if self.look() == kept and self._is(fd):
                     partial.hardlink_to(self._path)
@@ -76,19 +76,19 @@ class Keeping:
             os.close(fd)
 
     def keep(self, partial: Path, fd: int, kept: Kept) -> None:
-        """Make the beginning of a partial file durable, unless another import has the place."""
+        """Durably save the prefix of a partial file, unless another import uses the same key."""
         os.fchmod(fd, 0o600)
         os.fdatasync(fd)
         with suppress(FileExistsError):
             self._path.hardlink_to(partial)
         if self._is(fd):
             written = self._path.with_suffix(".new")
-            written.write_bytes(msgspec.json.encode(kept))  # one that is torn is not believed
+            written.write_bytes(msgspec.json.encode(kept))  # `look` ignores a torn file
             written.replace(self._note)
             sync_directory(self._path.parent)
 
     def drop(self, fd: int | None = None) -> None:
-        """Keep nothing; with an open file, only if that is what is kept."""
+        """Delete the saved data. If `fd` is given, do so only if `fd` is the saved file."""
         if fd is None or self._is(fd):
             resuming.remove(self._layout, self._path.name)
 

@@ -1,4 +1,4 @@
-"""Where things are within the image store's directory.
+"""Defines the directory layout of the image store.
 
 ::
 
@@ -6,14 +6,14 @@
       sha256/                  0711
         ab/                    0711
           abcd...              0444   an image; its name is the SHA-256 of its content
-      partial/                 0700   imports under way
-      arriving/                0700   from other nodes and interrupted imports, to be gone on with
+      partial/                 0700   imports in progress
+      arriving/                0700   resumable transfers from other nodes and interrupted imports
       manifests/               0700   the digests of each image's chunks: abcd..., abcd....blake3
-      damaged/                 0700   an empty file for each image whose content is another now
-      verified/                0700   an empty file for each image, as old as its last verification
+      damaged/                 0700   an empty marker file for each damaged image
+      verified/                0700   an empty file per image; its mtime is the last verification
 
-QEMU runs under another uid: it may pass through the directories to a path it was given, but not
-list them.
+QEMU runs under another uid. It may traverse the directories to a path that it was given, but may
+not list them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ IMAGE_MODE = 0o444
 
 
 def check_sha256(sha256: str) -> str:
-    """The argument, which is safe as a file name.
+    """Return `sha256` after checking that it is safe to use as a file name.
 
     :raises BlixardError: INVALID_ARGUMENT, field ``sha256``, unless it is 64 lowercase hex digits.
     """
@@ -43,7 +43,7 @@ def check_sha256(sha256: str) -> str:
 
 
 class Layout:
-    """Paths beneath one root; only `make` and `find_images` touch the disk."""
+    """Builds the paths beneath one root. Only `make` and `find_images` access the disk."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -55,7 +55,7 @@ class Layout:
         self.verified = root / "verified"
 
     def image(self, sha256: str) -> Path:
-        """The path of an image, whether it is there or not.
+        """Return the path of an image. The file need not exist.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
         """
@@ -63,7 +63,7 @@ class Layout:
         return self.images / name[:2] / name
 
     def manifest(self, sha256: str, kind: Kind = Kind.SHA256) -> Path:
-        """The path of an image's manifest, whether it is there or not.
+        """Return the path of an image's manifest. The file need not exist.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
         """
@@ -71,21 +71,21 @@ class Layout:
         return self.manifests / (name if kind is Kind.SHA256 else f"{name}.{kind}")
 
     def damage_mark(self, sha256: str) -> Path:
-        """What exists while an image is known to be damaged.
+        """Return the path of the marker that exists while an image is known to be damaged.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
         """
         return self.damaged / check_sha256(sha256)
 
     def verified_stamp(self, sha256: str) -> Path:
-        """What is as old as the last time that an image was read again.
+        """Return the path of the file whose mtime records an image's last verification.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
         """
         return self.verified / check_sha256(sha256)
 
     def find_images(self) -> list[Path]:
-        """The paths of all images, ordered by hash. Blocking; raises OSError."""
+        """Return the paths of all images, ordered by hash. Blocking; raises OSError."""
         return sorted(path for path in self.images.glob("??/*") if _SHA256.fullmatch(path.name))
 
     def make(self) -> None:
@@ -99,14 +99,14 @@ class Layout:
 
 
 def make_passable(directory: Path) -> None:
-    """Create a directory that the hypervisor's user can pass, whatever the umask.
+    """Create a directory that the hypervisor's user can traverse, regardless of the umask.
 
-    So are parents that are not there yet; those that are stay as they are. Raises OSError.
+    Missing parents are created with the same mode; existing parents are unchanged. Raises OSError.
     """
-    missing = [one for one in directory.parents if not one.exists()]
+    missing = [parent for parent in directory.parents if not parent.exists()]
     directory.mkdir(parents=True, exist_ok=True)
-    for one in (*missing, directory):
-        one.chmod(DIRECTORY_MODE)
+    for created in (*missing, directory):
+        created.chmod(DIRECTORY_MODE)
 
 
 def set_mark(mark: Path, exists: bool) -> None:

@@ -1,11 +1,11 @@
-"""What a node must know of an image to take it from strangers: the digest of every chunk.
+"""Defines the image manifest: the chunk digests that let a node verify data from any source.
 
-A chunk is the unit that is verified, an aligned part of the file of `chunk_bytes`; the last one may
-be shorter. The manifest's own digest is replicated with the image's record, so whoever sends a
-manifest needs no trust either.
+A chunk is the unit of verification: an aligned range of `chunk_bytes` bytes. The last chunk may be
+shorter. The manifest's own digest is replicated in the image's record, so the node that sends a
+manifest does not have to be trusted either.
 
-There are two kinds, named after the hash of their chunks. A manifest's own digest is by the same
-hash, and tells the kind.
+There are two kinds of manifest, named after the hash algorithm of their chunks. A manifest's own
+digest uses the same algorithm and identifies the kind.
 """
 
 from __future__ import annotations
@@ -29,70 +29,70 @@ DIGEST_BYTES = 32
 
 
 class Kind(StrEnum):
-    """The hash of a manifest's chunks."""
+    """The hash algorithm of a manifest's chunks."""
 
     SHA256 = "sha256"
     BLAKE3 = "blake3"
 
     @classmethod
     def of(cls, digest: str) -> Kind:
-        """That of the manifest which has this digest."""
+        """Return the kind of the manifest that has this digest."""
         return cls.BLAKE3 if digest.startswith(f"{cls.BLAKE3}:") else cls.SHA256
 
     @classmethod
     def at_level(cls, level: int) -> Kind:
-        """The fastest that all members of a cluster know, by its feature level."""
+        """Return the fastest kind that all nodes support at this cluster feature level."""
         return cls.BLAKE3 if level >= WITNESSES_LEVEL else cls.SHA256
 
     def spelled(self, digest: bytes) -> str:
-        """A manifest's own digest as records have it: hex digits, after ``blake3:`` if it is."""
+        """Format a manifest digest for records: hex digits, prefixed by ``blake3:`` for BLAKE3."""
         return digest.hex() if self is Kind.SHA256 else f"{self}:{digest.hex()}"
 
 
 class Hash(Protocol):
-    """What hashlib's and blake3's have in common."""
+    """The interface common to hashlib and blake3 hash objects."""
 
     def update(self, data: memoryview, /) -> object:
-        """Take in more."""
+        """Hash more data."""
 
     def digest(self) -> bytes:
-        """`DIGEST_BYTES` for what was taken in."""
+        """Return the digest of the data so far, `DIGEST_BYTES` long."""
 
 
 HASHES: dict[Kind, Callable[..., Hash]] = {Kind.SHA256: hashlib.sha256, Kind.BLAKE3: blake3}
 
 
 def chunk_digest(data: bytes | bytearray | memoryview, kind: Kind = Kind.SHA256) -> bytes:
-    """The digest that manifests have of a chunk: `DIGEST_BYTES` long."""
+    """Return the digest of a chunk, `DIGEST_BYTES` long."""
     return HASHES[kind](data).digest()
 
 
 @cache
 def zero_digest(length: int, kind: Kind = Kind.SHA256) -> bytes:
-    """The digest of a chunk of ``length`` zeros."""
+    """Return the digest of a chunk of ``length`` zeros."""
     return chunk_digest(bytes(length), kind)
 
 
 def digest_at_level(digest: str, level: int) -> str:
-    """A manifest's digest where all members of a cluster know its kind, else ''.
+    """Return a manifest digest if all nodes support its kind at this feature level, otherwise ''.
 
-    A host may bring a store along from a cluster that was newer than the one that it joins.
+    A joining host may bring an image store from a cluster with a higher feature level.
     """
     return digest if Kind.of(digest) in {Kind.SHA256, Kind.at_level(level)} else ""
 
 
 def digest_bytes(digest: str) -> bytes:
-    """The `DIGEST_BYTES` that a manifest's own digest spells."""
+    """Return the raw bytes of a formatted manifest digest."""
     return bytes.fromhex(digest.rpartition(":")[2])
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaults=True):
-    """The chunks of one image.
+    """The chunk digests of one image.
 
-    :param sha256: of the whole content, 64 lowercase hex digits.
-    :param digests: those of all chunks in order, `DIGEST_BYTES` each; a chunk of zeros has the
-        digest of its zeros, as any other.
-    :param kind: left out of the bytes for SHA-256, whose manifests are older than this field.
+    :param sha256: the hash of the complete content, as 64 lowercase hex digits.
+    :param digests: the concatenated digests of all chunks, `DIGEST_BYTES` each. All-zero chunks
+        have ordinary digests.
+    :param kind: omitted from the encoding for SHA-256, because those manifests predate the field.
     """
 
     sha256: str
@@ -103,37 +103,37 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
 
     @property
     def count(self) -> int:
-        """How many chunks there are."""
+        """The number of chunks."""
         return len(self.digests) // DIGEST_BYTES
 
     @cached_property
     def digest(self) -> str:
-        """The manifest's own; see `Kind.spelled`."""
+        """The digest of the manifest itself; see `Kind.spelled`."""
         return self.kind.spelled(chunk_digest(encode(self), self.kind))
 
     @cached_property
     def packed(self) -> bytes:
-        """See `pack`."""
+        """The compressed encoding; see `pack`."""
         return pack(self)
 
     def length(self, index: int) -> int:
-        """The bytes of chunk `index`."""
+        """Return the length of chunk `index` in bytes."""
         return min(self.chunk_bytes, self.size_bytes - index * self.chunk_bytes)
 
     def length_of(self, start: int, stop: int) -> int:
-        """The bytes of the chunks from `start` to before `stop`."""
+        """Return the total length of the chunks from `start` up to but excluding `stop`."""
         return min(stop * self.chunk_bytes, self.size_bytes) - start * self.chunk_bytes
 
     def digest_of(self, index: int) -> bytes:
-        """The digest of chunk `index`."""
+        """Return the digest of chunk `index`."""
         return self.digests[index * DIGEST_BYTES : (index + 1) * DIGEST_BYTES]
 
     def is_zero(self, index: int) -> bool:
-        """Whether chunk `index` is all zeros: nobody needs to send it."""
+        """Return whether chunk `index` is all zeros and so need not be transferred."""
         return self.digest_of(index) == zero_digest(self.length(index), self.kind)
 
     def zeros(self) -> Iterator[int]:
-        """The chunks that are all zeros, in order."""
+        """Yield the indexes of the all-zero chunks, in order."""
         zero, last = zero_digest(self.chunk_bytes, self.kind), self.count - 1
         at = 0
         while (at := self.digests.find(zero, at, last * DIGEST_BYTES)) >= 0:
@@ -141,11 +141,11 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
             if not off:
                 yield index
             at = (index + 1) * DIGEST_BYTES
-        if last >= 0 and self.is_zero(last):  # which may be shorter
+        if last >= 0 and self.is_zero(last):  # the last chunk may be shorter
             yield last
 
     def first_wrong(self, first: int, data: memoryview) -> int | None:
-        """As `matches`, for chunks in a row from `first` on: one that is another, or None."""
+        """Verify consecutive chunks starting at `first`; return the first bad index, or None."""
         hashed, step = HASHES[self.kind], self.chunk_bytes
         starts = range(0, max(1, len(data)), step)
         found = b"".join([hashed(data[at : at + step]).digest() for at in starts])
@@ -157,22 +157,22 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
         return next(index for index, at in chunks if not self.matches(index, data[at : at + step]))
 
     def matches(self, index: int, data: bytes | bytearray | memoryview) -> bool:
-        """Whether `data` is chunk `index`: no bytes from elsewhere get in without that."""
+        """Return whether `data` is chunk `index`. All received data must pass this check."""
         is_as_long = len(data) == self.length(index)
         return is_as_long and chunk_digest(data, self.kind) == self.digest_of(index)
 
 
 def encode(manifest: Manifest) -> bytes:
-    """The manifest's canonical bytes."""
+    """Return the manifest's canonical encoding."""
     return msgspec.msgpack.encode(manifest)
 
 
 def decode(data: bytes, digest: str) -> Manifest:
-    """The manifest that `data` is, which somebody else sent.
+    """Verify and decode a manifest from an untrusted source.
 
-    :param digest: what its own digest must be.
-    :raises BlixardError: INVALID_ARGUMENT, field ``manifest``, when it is another one or makes no
-        sense.
+    :param digest: the expected digest of the manifest.
+    :raises BlixardError: INVALID_ARGUMENT, field ``manifest``, if the digest differs or the
+        manifest is malformed.
     """
     kind = Kind.of(digest)
     if (actual := kind.spelled(chunk_digest(data, kind))) != digest:
@@ -196,20 +196,20 @@ def decode(data: bytes, digest: str) -> Manifest:
 
 
 def pack(manifest: Manifest) -> bytes:
-    """The manifest for the disk and the wire: where the image has holes, much smaller."""
+    """Encode and compress a manifest. The manifest of a sparse image shrinks considerably."""
     return packed(encode(manifest))
 
 
 def unpack(data: bytes | memoryview, digest: str, size_bytes: int) -> Manifest:
-    """The manifest that `pack` was given, from whoever sent it.
+    """Verify and decode the output of `pack`, which may come from an untrusted source.
 
     :param digest: as for `decode`.
-    :param size_bytes: of the image, which bounds what is unpacked.
+    :param size_bytes: the size of the image, which limits the decompressed size.
     :raises BlixardError: as `decode` does.
     """
     return decode(unpacked(data, most_bytes(size_bytes), "manifest"), digest)
 
 
 def most_bytes(size_bytes: int) -> int:
-    """How long the manifest of an image of that size can be, packed or not."""
+    """Return the maximum length of the manifest of an image of this size, compressed or not."""
     return (size_bytes // 4096 + 1) * DIGEST_BYTES + 1024

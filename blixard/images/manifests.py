@@ -1,7 +1,8 @@
-"""The manifests beside the images of a store. Blocking.
+"""Reads and writes the manifest files of an image store. Blocking.
 
-Each file is a manifest's own digest, then the manifest, packed. What does not match is as good as
-not there: everything in it can be made again from the image. An image may have one of each kind.
+Each file holds the manifest's digest, followed by the compressed manifest. A corrupt file is
+treated as missing, because a manifest can be recomputed from its image. An image may have one
+manifest of each kind.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ from blixard.model.errors import BlixardError, Code
 
 
 def load(layout: Layout, sha256: str, kinds: Iterable[Kind] = Kind) -> Manifest | None:
-    """An image's manifest of the first of the kinds that is there and intact, or None.
+    """Return the image's first intact manifest in the order of `kinds`, or None.
 
-    :raises OSError: from the disk.
+    :raises OSError: on a disk error.
     """
     return next(filter(None, (_load(layout, sha256, kind) for kind in kinds)), None)
 
@@ -42,9 +43,9 @@ def _load(layout: Layout, sha256: str, kind: Kind) -> Manifest | None:
 
 
 def digest_of(layout: Layout, sha256: str) -> str:
-    """The digest of an image's manifest, of the older kind where it has both; '' for none.
+    """Return the digest of an image's manifest, or '' if there is none. SHA-256 is preferred.
 
-    :raises OSError: from the disk.
+    :raises OSError: on a disk error.
     """
     for kind in Kind:
         with suppress(FileNotFoundError), layout.manifest(sha256, kind).open("rb") as file:
@@ -53,7 +54,7 @@ def digest_of(layout: Layout, sha256: str) -> str:
 
 
 def save(layout: Layout, manifest: Manifest) -> None:
-    """Keep a manifest, durably; all of it or nothing. :raises OSError:"""
+    """Write a manifest atomically and durably. :raises OSError:"""
     path = layout.manifest(manifest.sha256, manifest.kind)
     written = path.with_name(f"{secrets.token_hex(16)}.new")
     try:
@@ -69,31 +70,31 @@ def save(layout: Layout, manifest: Manifest) -> None:
 
 
 def remove(layout: Layout, sha256: str) -> None:
-    """Forget the manifests of an image, if it has any. :raises OSError:"""
+    """Delete the manifests of an image, if any. :raises OSError:"""
     for kind in Kind:
         layout.manifest(sha256, kind).unlink(missing_ok=True)
 
 
 def remove_orphans(layout: Layout) -> None:
-    """Remove what belongs to no image: one was deleted, or not published. :raises OSError:"""
+    """Delete temporary files and the manifests of images that do not exist. :raises OSError:"""
     for path in layout.manifests.iterdir():
         if path.suffix not in {"", f".{Kind.BLAKE3}"} or not layout.image(path.stem).exists():
             path.unlink(missing_ok=True)
 
 
 def make(fd: int, sha256: str, kind: Kind) -> Manifest:
-    """The manifest of an open image, which is read whole.
+    """Compute the manifest of an open image by reading all of the file.
 
-    :raises BlixardError: FAILED_PRECONDITION when its content has another hash now.
-    :raises OSError: from the disk.
+    :raises BlixardError: FAILED_PRECONDITION if the content no longer matches `sha256`.
+    :raises OSError: on a disk error.
     """
-    chunker, whole = Chunker(kind=kind), hashlib.sha256()
+    chunker, file_hash = Chunker(kind=kind), hashlib.sha256()
     view, offset = memoryview(bytearray(READ_BYTES)), 0
     while count := os.preadv(fd, [view], offset):
-        whole.update(view[:count])
+        file_hash.update(view[:count])
         chunker.feed(view[:count])
         offset += count
-    if (found := whole.hexdigest()) != sha256:
+    if (found := file_hash.hexdigest()) != sha256:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"image {sha256} is damaged: its content has the SHA-256 {found} now",

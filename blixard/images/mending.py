@@ -1,8 +1,8 @@
-"""A damaged image gets its own bytes back, under the guests that have it open. Blocking.
+"""Repairs a damaged image in place, while guests may have the file open. Blocking.
 
-Their disks lie on the very file: another one in its place would reach them at their next start. So
-what differs is written over it, from a copy whose hash is right. Every byte that a guest reads
-meanwhile is the one that it would have got anyway, or the right one.
+Running guests keep the old inode open, so a replacement file would take effect only at their next
+start. The differing blocks are therefore overwritten from a verified copy. During the repair, a
+guest reads either the same bytes as before or the correct bytes.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ BLOCK_BYTES = 1 << 16
 
 
 def mend(path: Path, source: int, sha256: str) -> bool:
-    """Make a damaged image whole; False where its disk does not take the bytes, or give them back.
+    """Repair a damaged image; return False if the disk fails to write or read back the data.
 
-    :param path: the image, which is marked as damaged until after this.
-    :param source: an open file with the very content, hashed.
+    :param path: the image, which stays marked as damaged during the repair.
+    :param source: an open file with the correct, verified content.
     """
     try:
         fd = _open(path)
@@ -47,7 +47,7 @@ def mend(path: Path, source: int, sha256: str) -> bool:
 
 
 def _open(path: Path) -> int:
-    """The file to write to. Without any capability its owner needs the right to do so first."""
+    """Open the read-only image for writing. Without capabilities, that requires a chmod first."""
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         os.fchmod(fd, 0o644)
@@ -61,7 +61,7 @@ def _open(path: Path) -> int:
 
 
 def _read(fd: int, offset: int, length: int) -> bytes | None:
-    """What the file has there; None where the disk does not give it."""
+    """Read a range of the file; return None on a read error."""
     try:
         return os.pread(fd, length, offset)
     except OSError:

@@ -1,4 +1,4 @@
-"""Compact forms of what is said about images. Pure."""
+"""Compresses image metadata, such as manifests and bitmaps. No I/O."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from blixard.model.errors import invalid
 
 
 def packed(data: bytes | bytearray) -> bytes:
-    """The data in a form in which repetitions take next to nothing."""
+    """Compress data with zlib at its fastest level."""
     return zlib.compress(data, 1)
 
 
 def unpacked(data: bytes | memoryview, most_bytes: int, field: str) -> bytes:
-    """What `packed` was given, from a disk or a stranger.
+    """Decompress the output of `packed`. The data may be untrusted.
 
-    :param most_bytes: more than that is not unpacked.
-    :raises BlixardError: INVALID_ARGUMENT with the ``field``.
+    :param most_bytes: the maximum decompressed size.
+    :raises BlixardError: INVALID_ARGUMENT for ``field`` if the data is invalid or too long.
     """
     inflate = zlib.decompressobj()
     try:

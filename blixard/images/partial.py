@@ -1,9 +1,9 @@
-"""A file on its way into the store: nothing of it stays unless it is published.
+"""Manages the temporary file of an import, which is deleted unless it is published.
 
-A live partial file carries a shared flock(2), which the kernel undoes when its process dies. So
-the files that a killed import left behind are exactly those that can be locked exclusively, also
-when another process imports into the same directory. The lock is shared because it lasts beyond
-publishing: `ImageStore.hold` on the new image must not wait for it.
+A partial file in use has a shared flock(2), which the kernel releases when the process dies. The
+files left by killed imports are therefore exactly those that can be locked exclusively, even if
+another process imports into the same directory. The lock is shared because it is still held after
+publishing, and `ImageStore.hold` on the new image must not block.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ _SUFFIX = ".partial"
 class PartialFile:
     """An unpublished image file and its importer. Blocking; methods raise OSError.
 
-    :param kind: of its manifest.
-    :param keeping: where it can be kept for a later import.
-    :param kept: what is there, and is to be its beginning; else what is there goes.
+    :param kind: the hash algorithm of the manifest.
+    :param keeping: the location for resume data, or None if the import is not resumable.
+    :param kept: the saved prefix to resume from. If None, any saved prefix is deleted.
     :raises BlixardError: see `not_kept`.
     """
 
@@ -58,18 +58,18 @@ class PartialFile:
 
     @property
     def fd(self) -> int:
-        """Its descriptor, until `discard`."""
+        """The file descriptor, valid until `discard`."""
         return self._fd
 
     @property
     def allocated_bytes(self) -> int:
-        """What the file takes on disk so far."""
+        """The disk space that the file uses so far."""
         return os.fstat(self._fd).st_blocks * 512
 
     def describe(
         self, sha256: str, *, declared_format: str, max_virtual_size_bytes: int
     ) -> StoredImage:
-        """The facts of what was written; see `stored.describe`."""
+        """Validate and describe the written file; see `blixard.images.stored.describe`."""
         return describe(
             self._fd,
             sha256,
@@ -78,24 +78,24 @@ class PartialFile:
         )
 
     def readable(self) -> int:
-        """The file's descriptor, once everybody who is given it may open it to read."""
+        """Make the file world-readable, so that a sandbox can reopen it; return the descriptor."""
         os.fchmod(self._fd, IMAGE_MODE)
         return self._fd
 
     def lend(self) -> int:
-        """The file's descriptor, once everybody who is given it may open it to write."""
-        os.fchmod(self._fd, 0o666)  # nobody else can enter its directory
+        """Make the file world-writable, so that a sandbox can reopen it; return the descriptor."""
+        os.fchmod(self._fd, 0o666)  # safe, because no other user can enter the directory
         return self._fd
 
     def publish(self, image: StoredImage) -> StoredImage:
-        """Make the file durable, and the image at its address; see `publishing.publish`."""
-        # First and for good: what is kept may be written to again, an image never.
+        """Sync the file and add it to the store; see `blixard.images.publishing.publish`."""
+        # Drop the resume link first: a resumed import writes to it, and an image must never change.
         self.keep_nothing()
         self._keeping = None
         return publish(self._layout, self.path, self._fd, image, self.importer.manifest)
 
     def keep(self, kept: Kept) -> None:
-        """Have its beginning outlive `discard`, and this process."""
+        """Save the file's prefix so that it survives `discard` and the exit of this process."""
         if self._keeping is not None:
             self._keeping.keep(self.path, self._fd, kept)
 
@@ -105,17 +105,17 @@ class PartialFile:
             self._keeping.drop(self._fd)
 
     def discard(self) -> None:
-        """Close the file and remove its partial name, if it still has it."""
+        """Close the file and remove its temporary name, if that name still exists."""
         try:
             self.importer.close()
-            with suppress(FileNotFoundError):  # replaced a damaged image: the name has moved
+            with suppress(FileNotFoundError):  # the file was renamed over a damaged image
                 self.path.unlink()
         finally:
             os.close(self._fd)
 
 
 def not_kept() -> BlixardError:
-    """The refusal of an import that would go on with what is not here."""
+    """Return the error for an attempt to resume from a prefix that this node does not have."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         "this node does not have that beginning of the file: send all of it",
@@ -126,7 +126,7 @@ def not_kept() -> BlixardError:
 def remove_stale(directory: Path) -> None:
     """Remove the partial files whose process has died. Blocking; raises OSError."""
     for path in directory.glob("*" + _SUFFIX):
-        with suppress(FileNotFoundError):  # its import ended meanwhile
+        with suppress(FileNotFoundError):  # the import has ended in the meantime
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
             try:
                 if _try_lock(fd):
@@ -151,7 +151,7 @@ def _create_locked(directory: Path) -> tuple[Path, int]:
             os.close(fd)
             path.unlink(missing_ok=True)
             raise
-        os.close(fd)  # a cleaner saw it before it was locked, and removed it
+        os.close(fd)  # `remove_stale` deleted the file before it was locked
 
 
 def _try_lock(fd: int) -> bool:

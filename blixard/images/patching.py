@@ -1,9 +1,8 @@
-"""Chunks as what is new in them, for a receiver that has an older version of the image. Pure.
+"""Encodes chunks as deltas for a receiver that has an older version of the image. No I/O.
 
-A patch is a Zstandard frame (RFC 8878) whose matches may lie in a reference: chunks of the older
-version, one after the other, that both sides have. Which ones are like a chunk is found by samples
-of their bytes, wherever these lie: so it matters little that files have moved, or that a program
-was built anew.
+A patch is a Zstandard frame (RFC 8878) whose dictionary is the reference: a concatenation of
+chunks of the older version, which both sides have. Similar chunks are found through content
+samples that do not depend on position, so moved files and rebuilt programs still match.
 """
 
 from __future__ import annotations
@@ -16,32 +15,32 @@ from concurrent.futures import ThreadPoolExecutor
 import zstandard
 
 MOST_REFERENCES = 8
-"""Chunks of the older version that one patch may point into."""
+"""The maximum number of chunks of the older version that one patch may refer to."""
 
 MOST_WORKERS = 4
 _LEVEL = 3
-_MOST_SAMPLES = 300_000  # some 100 bytes each
-_SAMPLES_A_CHUNK = 16  # of 64 KiB, about, where none is left out but by `_RAREST`
+_MOST_SAMPLES = 300_000  # about 100 bytes of memory each
+_SAMPLES_A_CHUNK = 16  # approximately, for a 64 KiB chunk when one in `_RAREST` samples is kept
 _RAREST = 32
 
-# What follows a few byte values that are common in code and text alike, one place in 64.
+# A sample starts at one of four byte values common in code and text: about one position in 64.
 _SAMPLE = re.compile(rb"[%m\xb9\xe8].{15}", re.DOTALL)
 
 
 class BadPatch(Exception):
-    """Bytes that are no patch for a chunk of the length."""
+    """The bytes are not a valid patch for a chunk of the expected length."""
 
 
 def make_patch(chunk: bytes | memoryview, reference: bytes = b"") -> bytes:
-    """What turns the reference into the chunk. Without one, it is the chunk compressed."""
+    """Return the patch from `reference` to `chunk`. Without a reference, this only compresses."""
     return zstandard.ZstdCompressor(level=_LEVEL, dict_data=_dictionary(reference)).compress(chunk)
 
 
 def apply_patch(patch: bytes | memoryview, reference: bytes, length: int) -> bytes:
-    """The chunk that `make_patch` was given, if the reference is the same; it is to be verified.
+    """Reconstruct a chunk from its patch and reference. The caller must verify the result.
 
-    :param length: the chunk's; no more is unpacked.
-    :raises BadPatch: when the bytes are nothing that `make_patch` gives.
+    :param length: the chunk's length, which also limits the decompressed size.
+    :raises BadPatch: if the patch is invalid.
     """
     try:
         if zstandard.frame_content_size(patch) != length:
@@ -53,7 +52,7 @@ def apply_patch(patch: bytes | memoryview, reference: bytes, length: int) -> byt
 
 
 def workers() -> ThreadPoolExecutor:
-    """Threads that make or apply patches side by side; most of that needs no Python lock."""
+    """Return a thread pool for making and applying patches, which mostly runs without the GIL."""
     return ThreadPoolExecutor(min(MOST_WORKERS, os.cpu_count() or 1), "patch")
 
 
@@ -64,11 +63,11 @@ def _dictionary(reference: bytes) -> zstandard.ZstdCompressionDict | None:
 
 
 class Likeness:
-    """Finds the chunks of an image that a given one is like.
+    """An index that finds the chunks of an image that are similar to a given chunk.
 
-    Takes 40 MB at most: of a large image fewer samples are kept.
+    The index uses at most 40 MB, because fewer samples per chunk are kept for a large image.
 
-    :param chunks: how many will be added at most.
+    :param chunks: the maximum number of chunks that will be added.
     """
 
     def __init__(self, chunks: int) -> None:
@@ -78,17 +77,17 @@ class Likeness:
         self._places: dict[int, int] = {}
 
     def add(self, index: int, chunk: bytes) -> None:
-        """Take in a chunk of the image."""
+        """Add a chunk of the image to the index."""
         for sample in self._samples(chunk):
             self._places.setdefault(sample, index)
 
     def like(self, chunk: bytes) -> tuple[int, ...]:
-        """The chunks that have most in common with this one, the best last, as patches want it."""
+        """Return the most similar chunks. The best match comes last, which suits Zstandard."""
         places = self._places
-        votes = Counter(places[one] for one in self._samples(chunk) if one in places)
+        votes = Counter(places[sample] for sample in self._samples(chunk) if sample in places)
         return tuple(index for index, _ in reversed(votes.most_common(MOST_REFERENCES)))
 
     def _samples(self, chunk: bytes) -> list[int]:
-        # Which are kept is told by the sample itself, so that both images keep the same.
+        # Selection depends only on a sample's content, so both images keep the same samples.
         one_in = self._one_in
-        return [one for one in map(hash, _SAMPLE.findall(chunk)) if not one % one_in]
+        return [sample for sample in map(hash, _SAMPLE.findall(chunk)) if not sample % one_in]

@@ -1,4 +1,4 @@
-"""How images come from other nodes: what the daemon orders."""
+"""Defines the interface through which the daemon fetches images from other nodes."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from blixard.model.transfer import Priority, Transfer
 
 
 class FetchOrder(Value, frozen=True):
-    """An image that is to come to this node from others.
+    """A request to fetch an image from other nodes.
 
-    :param holders: nodes that have all of it, by name.
-    :param manifest_digest: as its record has it; '' asks the holders.
-    :param is_confirmed: two nodes have found that manifest to be the one of `sha256`. Then chunks
-        that match it are the image, and the whole need not be hashed.
-    :param others: nodes that fetch it at the same time: they give what they have.
-    :param near: those of `holders` and `others` to which the way is short. Where there are some,
-        each part comes from afar only once, and they give it on.
-    :param max_bytes_per_second: what may be taken from the network for it; None: no limit.
+    :param holders: the names of the nodes that have the complete image.
+    :param manifest_digest: the digest in the image's record, or '' to use a holder's manifest.
+    :param is_confirmed: two nodes have verified that the manifest belongs to `sha256`. Chunks that
+        match the manifest are then sufficient proof, and the complete file need not be hashed.
+    :param others: nodes that fetch the image at the same time and serve the parts that they have.
+    :param near: the nodes in `holders` and `others` that are close on the network. If there are
+        any, each part is fetched from a distant node only once and then shared among these nodes.
+    :param max_bytes_per_second: the bandwidth limit for this transfer, or None for no limit.
     """
 
     sha256: str
@@ -34,24 +34,23 @@ class FetchOrder(Value, frozen=True):
 
 
 class ImageMover(Protocol):
-    """Brings images here from other nodes. Used on the event loop."""
+    """Fetches images from other nodes. Used on the event loop."""
 
     def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
-        """Bring an image into the store; ends when it is there.
+        """Fetch an image into the store, yielding progress a few times per second until done.
 
-        Says how it stands whenever that changed, some times a second. An image that is already
-        being fetched is joined, and goes on when one of its callers leaves. Whoever closes the
-        generator only stops listening: `cancel` ends the transfer.
+        If the image is already being fetched, the caller joins that transfer. Closing the generator
+        only stops the progress updates; use `cancel` to stop the transfer.
 
-        :raises BlixardError: why it could not be had: UNAVAILABLE where no node has it or could be
-            reached, RESOURCE_EXHAUSTED where the disk is full, CONFLICT where it was cancelled.
+        :raises BlixardError: UNAVAILABLE if no reachable node has the image; RESOURCE_EXHAUSTED
+            if the disk is full; CONFLICT if the transfer was cancelled.
         """
         ...
 
     def transfers(self) -> tuple[Transfer, ...]:
-        """What is on its way to this node, and what ended a short time ago."""
+        """Return the active and recently finished transfers to this node."""
         ...
 
     async def cancel(self, sha256: str) -> None:
-        """End the transfer of an image, if there is one. What is here of it is kept for a while."""
+        """Cancel the transfer of an image, if any. The received data is kept for some time."""
         ...

@@ -1,4 +1,4 @@
-"""The SHA-256 of a file while it arrives, as far as it is whole from its beginning."""
+"""Computes the SHA-256 of an incoming file incrementally, as its contiguous prefix grows."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from blixard.images.manifest import Manifest
 
 TOGETHER = 16
-"""Chunks that are hashed in one go."""
+"""The number of chunks hashed per batch."""
 
 
 class PrefixHash:
-    """Hashes a file behind those who fill it, in a thread of its own.
+    """Hashes a file in a background thread while other threads write the file.
 
-    Where the chunks came in order, hardly anything is left to do at the end.
+    If the chunks arrive in order, little hashing remains when the last chunk is written.
 
-    :param fd: stays the caller's, and open until `close`.
-    :param lacks: whether any of some chunks is not in the file yet.
+    :param fd: remains owned by the caller, and must stay open until `close`.
+    :param lacks: returns non-zero if any chunk in a range is still missing.
     """
 
     def __init__(self, fd: int, manifest: Manifest, lacks: Callable[[range], int]) -> None:
@@ -35,24 +35,24 @@ class PrefixHash:
         self._last: Future[None] = self._thread.submit(self._advance)
 
     def added(self) -> None:
-        """Some chunks have come: go on if they were waited for. Never blocks."""
-        # What comes just as the thread ends is hashed with the next ones, or at the end.
+        """Resume hashing if the next batch of chunks is now complete. Never blocks."""
+        # Chunks that arrive just as the job finishes are hashed by a later call or by `hexdigest`.
         if self._last.done() and self._ready():
             self._last = self._thread.submit(self._advance)
 
     @property
     def hashed_bytes(self) -> int:
-        """So much at the file's beginning is not read again."""
+        """The length of the hashed prefix, which will not be read again."""
         return self._manifest.length_of(0, self._next)
 
     def hexdigest(self) -> str:
-        """The hash of the whole file, of which no chunk is missing. :raises OSError: from it."""
+        """Return the hash of the file, which must be complete. :raises OSError: on a read error."""
         self._thread.submit(self._advance).result()
         assert self._next == self._manifest.count, "a chunk is missing"
         return self._sha256.hexdigest()
 
     def close(self) -> None:
-        """End the thread."""
+        """Stop the thread."""
         self._closing = True
         self._thread.shutdown(wait=True, cancel_futures=True)
 
@@ -64,11 +64,11 @@ class PrefixHash:
             if all(map(manifest.is_zero, chunks)):
                 view = self._zeros[:length]
             elif os.preadv(self._fd, [view], chunks.start * manifest.chunk_bytes) < length:
-                view[:] = bytes(length)  # it was made shorter: the hash will tell
+                view[:] = bytes(length)  # the file was truncated; the hash will not match
             self._sha256.update(view)
             self._next = chunks.stop
 
     def _ready(self) -> range:
-        """The chunks that are hashed next; none while one of them is missing."""
+        """Return the next batch of chunks to hash, or an empty range if the batch is incomplete."""
         chunks = range(self._next, min(self._next + TOGETHER, self._manifest.count))
         return range(0) if self._lacks(chunks) else chunks

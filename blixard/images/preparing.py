@@ -1,7 +1,7 @@
-"""From a file as it was published to an image of the store: unpacked, converted, hashed.
+"""Turns a compressed, archived or foreign disk file into a stored image.
 
-Each step is a program in the sandbox that writes one new file, and the file before it goes when it
-has ended. So an import never takes more room than the image and one copy.
+Each step (unpack, convert) runs a sandboxed program that writes one new file, after which the
+step's input file is deleted. An import therefore needs space for at most the image and one copy.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ T = TypeVar("T")
 CONCURRENCY = 2
 GROWTH_MAX = 1000
 GROWN_BYTES_FREE = 8 << 30
-"""A file may become `GROWTH_MAX` times as long, or this long, whichever is more."""
+"""Output is limited to `GROWTH_MAX` times the source size or this size, whichever is larger."""
 
 _LOOK_SECONDS = 0.1
 
 
 def form_of(fd: int, declared_format: str) -> Form:
-    """The form of an open file. Blocking. :raises BlixardError: as `forms.recognise`."""
+    """Return an open file's format. Blocking. :raises BlixardError: as `forms.recognise` does."""
     declared_raw = declared_format == Form.RAW
     form = forms.recognise(os.pread(fd, HEADER_BYTES, 0), declared_raw=declared_raw)
     if form is Form.RAW and not declared_raw and _is_fixed_vhd(fd):
@@ -57,9 +57,9 @@ def _is_fixed_vhd(fd: int) -> bool:
 
 
 class Preparer:
-    """Prepares files for one store, a few at a time.
+    """Unpacks and converts files for one store, at most `CONCURRENCY` at a time.
 
-    :param blank: gives an empty file of the store, for an image of the declared format.
+    :param blank: creates an empty upload in the store for an image of the declared format.
     """
 
     def __init__(
@@ -82,10 +82,11 @@ class Preparer:
         *,
         done_with: Callable[[], Awaitable[None]],
     ) -> tuple[StoredImage, str]:
-        """Store the disk that an open file holds; the image, and the file's layers in words.
+        """Store the disk contained in an open file.
 
-        :param done_with: awaited once the file is needed no more, before anything is stored. It
-            may remove the file, or refuse it.
+        :param done_with: awaited when the source is no longer needed, before the image is stored.
+            The callback may delete the source, or raise to reject it.
+        :returns: the image, and a description of the source's formats, such as "qcow2 in xz".
         :raises BlixardError: INVALID_ARGUMENT, field ``source`` or ``format``; as `Upload.commit`.
         """
         size = os.fstat(fd).st_size
@@ -129,9 +130,9 @@ async def unpack_to_tar(
 ) -> None:
     """Write a compressed tar archive or a zip archive into an empty file as a plain tar archive.
 
-    :param look: awaited repeatedly meanwhile; it stops the work by raising.
+    :param look: awaited periodically during the work; raises to stop the work.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``.
-    :raises OSError: where a file cannot be read or written.
+    :raises OSError: if a file cannot be read or written.
     """
     size = os.fstat(source).st_size
     limits = _limits(size)
@@ -163,7 +164,7 @@ async def _unpack(
 
 
 def _disk(fd: int, place: tuple[int, int] | None, declared_format: str) -> Disk:
-    """The disk that is all of a file, or lies at a place in it."""
+    """Describe the disk at `place` (offset, length) in a file; None means the entire file."""
     offset, size = place or (0, os.fstat(fd).st_size)
     form = forms.recognise(os.pread(fd, HEADER_BYTES, offset), declared_raw=True)
     if form in forms.CONVERTED and declared_format == Form.RAW:
@@ -180,12 +181,12 @@ def _disk(fd: int, place: tuple[int, int] | None, declared_format: str) -> Disk:
 
 
 def _limits(size: int) -> Limits:
-    """What a program may take for a file of that length: a second for each MiB, and some."""
+    """Return the sandbox limits for a file of `size` bytes. CPU time is 600 s plus 1 s per MiB."""
     seconds = 600 + (size >> 20)
     return Limits(
         cpu_seconds=seconds,
         wall_seconds=6 * seconds,
-        memory_bytes=3 << 30,  # zstd --long=31 takes two
+        memory_bytes=3 << 30,  # decompressing zstd --long=31 needs 2 GiB
         file_bytes=max(GROWN_BYTES_FREE, GROWTH_MAX * size),
     )
 
@@ -194,7 +195,7 @@ def _limits(size: int) -> Limits:
 def _within(
     limits: Limits, size: int, by_hand: str = "make a raw or qcow2 file of it yourself"
 ) -> Iterator[None]:
-    """Say which limit a program has met."""
+    """Translate an exceeded time or file size limit into an INVALID_ARGUMENT error."""
     remedy = f"if you trust it, {by_hand}, and import that"
     try:
         yield
@@ -211,7 +212,7 @@ def _within(
 
 
 async def _watched(work: Coroutine[Any, Any, T], look: Callable[[], Awaitable[None]]) -> T:
-    """The result of a work. It is ended where `look`, awaited again and again, raises."""
+    """Run `work` and return its result. Await `look` periodically; cancel `work` if it raises."""
     task = spawn(work, name="prepare an image", on_failure=lambda _: None)  # raised below
     try:
         while not (await asyncio.wait({task}, timeout=_LOOK_SECONDS))[0]:

@@ -1,4 +1,4 @@
-"""What is said of a source that may have any form that disks are published in, and its hashes."""
+"""Defines import options and checksum checks for sources that may need unpacking or conversion."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.model.errors import invalid
 from blixard.model.image import SourceFile
 
 StepProgress = Callable[[str, int, int], None]
-"""Told what is being done to a file that has arrived, and the bytes done and in all."""
+"""Called with the name of the current import step, the bytes done and the total bytes."""
 
 _READ_BYTES = 1 << 20
 _SLICE_BYTES = 32 * _READ_BYTES
@@ -21,12 +21,12 @@ _SLICE_BYTES = 32 * _READ_BYTES
 
 @dataclass(frozen=True, kw_only=True)
 class Published:
-    """How to take such a source in.
+    """Options for importing a source in any supported distribution format.
 
-    :param sha512: what the source's is to be, or ''.
-    :param keep_as: under which key what has arrived stays if the import is interrupted, or ''.
-    :param kept: the beginning under that key that this import goes on with.
-    :param etag: is kept with it.
+    :param sha512: the expected SHA-512 of the source, or ''.
+    :param keep_as: the key under which an interrupted import is saved for resuming, or ''.
+    :param kept: the prefix saved under that key, from which this import resumes.
+    :param etag: the server's version identifier for the source, saved with the prefix.
     """
 
     progress: StepProgress = lambda step, done, total: None
@@ -37,7 +37,7 @@ class Published:
 
 
 def check_hashes(found: SourceFile, sha256: str, sha512: str) -> None:
-    """:raises BlixardError: INVALID_ARGUMENT where a source has other hashes than those given."""
+    """Raise INVALID_ARGUMENT if a source's hashes differ from the non-empty expected hashes."""
     if sha256 not in {"", found.sha256}:
         raise invalid("sha256", f"expected {sha256}, the content has {found.sha256}")
     if sha512 not in {"", found.sha512}:
@@ -45,7 +45,7 @@ def check_hashes(found: SourceFile, sha256: str, sha512: str) -> None:
 
 
 async def hashed(fd: int, *, with_sha512: bool) -> SourceFile:
-    """The hashes of an open file, whose position stays. :raises OSError:"""
+    """Return the hashes of an open file without changing its position. :raises OSError:"""
     hashes = [hashlib.sha256(), *([hashlib.sha512()] if with_sha512 else [])]
     buffer, offset = memoryview(bytearray(_READ_BYTES)), 0
 
@@ -53,8 +53,8 @@ async def hashed(fd: int, *, with_sha512: bool) -> SourceFile:
         nonlocal offset
         stop = offset + _SLICE_BYTES
         while offset < stop and (count := os.preadv(fd, [buffer], offset)):
-            for one in hashes:
-                one.update(buffer[:count])
+            for file_hash in hashes:
+                file_hash.update(buffer[:count])
             offset += count
         return offset >= stop
 

@@ -1,4 +1,4 @@
-"""How a file that is whole becomes an image of the store. Blocking; raises OSError."""
+"""Adds a complete, verified file to the image store. Blocking; raises OSError."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from blixard.model.errors import BlixardError
 def publish(
     layout: Layout, path: Path, fd: int, image: StoredImage, manifest: Manifest
 ) -> StoredImage:
-    """Make a file durable, and the image at its address, with its manifest; its facts then.
+    """Sync a file, link it into the store with its manifest, and return the stored image.
 
-    An image that is already there stays: linking, unlike renaming, does not replace the
-    file that overlays have open and that `hold` has locked. A damaged one is mended where it lies,
-    and gives way only where that fails. Its mark goes when the whole file is durable, so that a
-    crash never leaves a bad one unmarked.
+    An existing image is kept: unlike a rename, a hard link does not replace the file that overlays
+    have open and that `hold` has locked. A damaged image is repaired in place, and replaced only if
+    the repair fails. The damage marker is removed after the correct file is durable, so a crash
+    never leaves a damaged image unmarked.
 
-    :param path: the file's name so far, on the same file system; the caller removes it.
+    :param path: the file's temporary name, on the same file system. The caller removes that name.
     """
     target = layout.image(image.sha256)
     os.fchmod(fd, IMAGE_MODE)
@@ -42,7 +42,7 @@ def publish(
     manifests.save(layout, manifest)
     try:
         while not _link(layout, path, fd, image):
-            pass  # what was there has just been deleted
+            pass  # the existing image was deleted concurrently
         sync_directory(target.parent)
     except OSError:
         if not target.exists():
@@ -53,7 +53,7 @@ def publish(
 
 
 def _link(layout: Layout, path: Path, fd: int, image: StoredImage) -> bool:
-    """Whether the image is at its address now; False to try again."""
+    """Link or repair the image; return False if the caller must retry."""
     target, mark = layout.image(image.sha256), layout.damage_mark(image.sha256)
     try:
         target.hardlink_to(path)
@@ -70,15 +70,15 @@ def _link(layout: Layout, path: Path, fd: int, image: StoredImage) -> bool:
 
 
 def _matches(path: Path, image: StoredImage) -> bool:
-    """Whether the file looks like the image, judged without hashing it again."""
+    """Return whether the file has the image's size and format. The file is not hashed."""
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
-        there = describe(fd, image.sha256)
-    except BlixardError:  # its header no longer parses
+        existing = describe(fd, image.sha256)
+    except BlixardError:  # the header is corrupt
         return False
     finally:
         os.close(fd)
-    return (there.size_bytes, there.format, there.virtual_size_bytes) == (
+    return (existing.size_bytes, existing.format, existing.virtual_size_bytes) == (
         image.size_bytes,
         image.format,
         image.virtual_size_bytes,

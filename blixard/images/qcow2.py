@@ -1,8 +1,8 @@
-"""The qcow2 header, versions 2 and 3, and the reasons to refuse one.
+"""Parses and validates qcow2 headers of versions 2 and 3.
 
 Source: QEMU, ``docs/interop/qcow2.txt``; limits from ``block/qcow2.h`` and ``block/qcow2.c``.
-An accepted image needs no file but itself, and its tables lie within it. The tables' contents
-are not walked: an entry that points past the end costs only the guest that reads it.
+An accepted image refers to no other file, and its tables lie within the file. Table entries are not
+checked here: an entry that points past the end harms only the guest that reads it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _DECRYPT = (
 
 
 class Qcow2Header(msgspec.Struct, frozen=True, kw_only=True):
-    """The fields that decide whether an image is whole; offsets and lengths in bytes."""
+    """The header fields needed to validate an image. Offsets and lengths are in bytes."""
 
     version: int
     cluster_bits: int
@@ -137,7 +137,7 @@ def check_contained(header: Qcow2Header, size: int) -> None:
 
 
 def _features(header: bytes, cluster_bits: int) -> int:
-    """The incompatible features of a version 3 header, each one known and acceptable."""
+    """Validate a version 3 header and return its incompatible feature bits."""
     if len(header) < _BASE.size + _EXTENSION.size:
         raise _damaged(f"the file ends after {len(header)} bytes, within the version 3 header")
     incompatible, _, _, refcount_order, length = _EXTENSION.unpack_from(header, _BASE.size)

@@ -1,4 +1,4 @@
-"""A stored image as a sequence of data and zero runs, so that holes cost nothing to send."""
+"""Reads a stored image as a sequence of zero runs and data, so that holes need not be sent."""
 
 from __future__ import annotations
 
@@ -7,21 +7,21 @@ import os
 import msgspec
 
 DATA_BYTES = 256 * 1024
-"""Data of one extent at most: a fraction of the wires' smallest message limit that is usual."""
+"""The maximum data per extent, well below the usual message size limit of every transport."""
 
 SCAN_BYTES = 64 << 20
 _ZEROS = bytes(DATA_BYTES)
 
 
 class Extent(msgspec.Struct, frozen=True, kw_only=True):
-    """``zeros`` zero bytes, then ``data``."""
+    """A run of ``zeros`` zero bytes, followed by ``data``."""
 
     zeros: int
     data: bytes
 
 
 class ExtentReader:
-    """Reads an open file from its start; blocking. The descriptor stays the caller's."""
+    """Reads an open file from its start. Blocking. The descriptor remains owned by the caller."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
@@ -29,9 +29,9 @@ class ExtentReader:
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_SEQUENTIAL)
 
     def next(self) -> Extent | None:
-        """The next extent, or None at the end. A long run of zeros comes in several.
+        """Return the next extent, or None at the end. A long zero run spans several extents.
 
-        :raises OSError: from the disk.
+        :raises OSError: on a disk error.
         """
         zeros = 0
         while zeros < SCAN_BYTES:

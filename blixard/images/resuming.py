@@ -1,7 +1,8 @@
-"""The files of an image that arrives, between two processes. Blocking; raises OSError.
+"""Manages the files that let an image transfer resume after a restart. Blocking; raises OSError.
 
-`arriving/SHA256` is the file itself, locked by who fills it. `SHA256.map` is there after an end in
-order alone: the manifest's digest, then the chunks whose bytes were durable before it was written.
+`arriving/SHA256` is the image file, locked by the process that writes it. `SHA256.map` exists only
+after a clean shutdown. The map holds the manifest's digest, followed by a bitmap of the chunks
+that were durable when the map was written.
 """
 
 from __future__ import annotations
@@ -19,18 +20,18 @@ from blixard.images.manifest import DIGEST_BYTES, Manifest, digest_bytes
 from blixard.model.errors import BlixardError, Code
 
 KEEP_SECONDS = 7 * 86400.0
-"""How long what nobody goes on with is kept, if there is room."""
+"""How long an abandoned transfer is kept, unless its space is needed."""
 
 RESTING_SECONDS = 600.0
-"""Nothing was written for so long: it counts as free, since it goes when room is needed."""
+"""A file not written for this long counts as free space, because `make_room` can delete it."""
 
 _MODE = 0o600
 
 
 def open_locked(layout: Layout, manifest: Manifest) -> int:
-    """The file of an image, new or as it was left, of the right length, for this process alone.
+    """Create or reopen an incoming image's file, lock it exclusively and set its length.
 
-    :raises BlixardError: CONFLICT when another one is filling it.
+    :raises BlixardError: CONFLICT if another transfer is writing the file.
     """
     path = layout.arriving / manifest.sha256
     _take_back(path)
@@ -53,11 +54,11 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
 
 
 def _take_back(path: Path) -> None:
-    """Make a file writable that was about to become an image when its process ended.
+    """Make a file writable again if its process died while publishing it.
 
-    One that is an image already, under its other name, is never to be changed: it loses this name.
+    If the file is already linked into the store, it must never change, so `path` is unlinked.
     """
-    with suppress(FileNotFoundError, BlockingIOError):  # there is none; somebody is filling it
+    with suppress(FileNotFoundError, BlockingIOError):  # no file, or another transfer has the lock
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -71,7 +72,7 @@ def _take_back(path: Path) -> None:
 
 
 def is_at(path: Path, fd: int) -> bool:
-    """Whether an open file still has this name."""
+    """Return whether `path` still refers to the open file."""
     try:
         return os.path.samestat(os.fstat(fd), path.lstat())
     except FileNotFoundError:
@@ -79,7 +80,7 @@ def is_at(path: Path, fd: int) -> bool:
 
 
 def recover(layout: Layout, manifest: Manifest, fd: int) -> Bitmap:
-    """The chunks that a file holds already, none of them zeros."""
+    """Return the chunks already in the file, from the map or else by hashing the data extents."""
     path = _map_path(layout, manifest.sha256)
     with suppress(FileNotFoundError, BlixardError):
         data = path.read_bytes()
@@ -101,7 +102,7 @@ def _hashed_again(manifest: Manifest, fd: int) -> Bitmap:
 
 
 def keep(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
-    """Leave a file to whoever goes on with it, after an end in order."""
+    """Sync the file and write its map, so that a later transfer can resume without hashing."""
     os.fdatasync(fd)
     path, written = _map_path(layout, manifest.sha256), _new_map_path(layout, manifest.sha256)
     with written.open("wb") as file:
@@ -113,7 +114,7 @@ def keep(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
 
 
 def remove(layout: Layout, sha256: str) -> None:
-    """Remove the file's name here, and its map."""
+    """Remove a file and its map from `arriving/`."""
     for path in (
         _map_path(layout, sha256), _new_map_path(layout, sha256), layout.arriving / sha256,
     ):  # fmt: skip
@@ -122,14 +123,14 @@ def remove(layout: Layout, sha256: str) -> None:
 
 
 def remove_old(layout: Layout, now: float) -> None:
-    """Remove what nobody has gone on with for `KEEP_SECONDS` before ``now`` (Unix seconds)."""
+    """Remove unused files last written at least `KEEP_SECONDS` before ``now`` (Unix seconds)."""
     for changed_at, path in _files(layout):
         if now - changed_at >= KEEP_SECONDS:
             _remove_unused(layout, path)
 
 
 def make_room(layout: Layout, needed_bytes: int) -> None:
-    """Remove what nobody goes on with, the oldest first, until so much is free on the disk."""
+    """Remove unused files, oldest first, until `needed_bytes` are free on the disk."""
     for _, path in _files(layout):
         if free_bytes(layout.root) >= needed_bytes:
             return
@@ -137,25 +138,25 @@ def make_room(layout: Layout, needed_bytes: int) -> None:
 
 
 def measure(layout: Layout, now: float) -> tuple[int, int]:
-    """What the files of transfers under way take on disk, and those that `make_room` may remove."""
-    going, left = 0, 0
+    """Return the bytes used by active transfers and by abandoned ones, which are reclaimable."""
+    active_bytes, abandoned_bytes = 0, 0
     for changed_at, path in _files(layout):
         with suppress(FileNotFoundError):
             facts = path.stat()
             allocated = facts.st_blocks * 512
             if facts.st_nlink > 1:
-                continue  # it counts as the image that it is
+                continue  # already published, so counted as a stored image
             if now - changed_at < RESTING_SECONDS:
-                going += allocated
+                active_bytes += allocated
             else:
-                left += allocated
-    return going, left
+                abandoned_bytes += allocated
+    return active_bytes, abandoned_bytes
 
 
 def _files(layout: Layout) -> list[tuple[float, Path]]:
-    """When each image that arrives or did was last written to (Unix seconds), the oldest first.
+    """Return the modification time (Unix seconds) and path of each incoming file, oldest first.
 
-    What is an image already, and was not removed here since its process ended, comes before all.
+    Files that were published but not unlinked here, because their process died, sort first.
     """
     found = []
     for path in layout.arriving.iterdir():
@@ -167,8 +168,8 @@ def _files(layout: Layout) -> list[tuple[float, Path]]:
 
 
 def _remove_unused(layout: Layout, path: Path) -> None:
-    """Remove an image that has begun to arrive, unless somebody is filling it."""
-    with suppress(FileNotFoundError):  # gone on with meanwhile, and published
+    """Remove an incoming file unless a transfer has locked it."""
+    with suppress(FileNotFoundError):  # resumed and published in the meantime
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -1,4 +1,4 @@
-"""What an image that arrives need not be sent, because other images on this node have it."""
+"""Deduplicates an incoming image by copying the chunks that other local images contain."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from blixard.images.layout import Layout
 from blixard.images.manifest import Kind, Manifest, chunk_digest
 
 SAMPLES = 32
-"""Of an image with another kind of manifest, so many chunks at its beginning and as many all over
-it are read to see whether it has anything in common with what arrives."""
+"""Sample size for a stored image whose manifest uses another hash algorithm. This many chunks from
+the start, and as many from across the image, are read to find out whether any chunks match."""
 
 
 def reuse(
     root: Path, arriving: Arriving, progress: Callable[[], None] = lambda: None
 ) -> tuple[str, ...]:
-    """Copy the missing chunks that stored images have; the images that have any of it then.
+    """Copy missing chunks from stored images; return the images that share chunks with `arriving`.
 
-    Each chunk is verified before it counts. What cannot be read, or is another by now, stays
-    missing, and nobody is to blame. Also an image that is known to be damaged gives what is sound
-    of it, so that its repair fetches the rest alone. Blocking; call it before chunks are fetched.
+    Each chunk is verified. An unreadable or corrupt chunk simply stays missing. Intact chunks of
+    damaged images are used too, so a repair fetches only the damaged chunks. Blocking; call this
+    before fetching any chunks.
 
     :param root: the directory of the image store.
-    :param progress: called after each chunk that was read or copied; whatever it raises ends the
-        copying.
-    :return: SHA-256s, those with most in common first: what is still missing may be like theirs.
-    :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full.
+    :param progress: called for each chunk that is read or copied; may raise to stop the copying.
+    :return: SHA-256 hashes, ordered by most shared chunks. These images are likely bases for delta
+        patches of the remaining chunks.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
     """
     layout, common = Layout(root), Counter[str]()
     with storage_errors(root, "look for what other images have"):
@@ -51,9 +51,9 @@ def reuse(
                         found = chunks.found_in(source)
                     else:
                         found = _read_for(chunks, source, fd, progress)
-                    for index, there in found:
+                    for index, source_index in found:
                         common[path.name] += 1
-                        if arriving.copy(index, fd, there * source.chunk_bytes):
+                        if arriving.copy(index, fd, source_index * source.chunk_bytes):
                             progress()
                 finally:
                     os.close(fd)
@@ -63,37 +63,39 @@ def reuse(
 def _read_for(
     chunks: Chunks, source: Manifest, fd: int, progress: Callable[[], None]
 ) -> Iterator[tuple[int, int]]:
-    """As `Chunks.found_in`, for an image whose digests are by another hash: it has to be read.
+    """Like `Chunks.found_in`, but read and rehash an image whose manifest uses another algorithm.
 
-    So it is read whole only where a sample shows that this is worth it.
+    The entire image is read only if a sample contains a match.
     """
 
     def digests(indexes: Iterable[int]) -> Iterator[tuple[int, bytes]]:
-        for there in indexes:
+        for source_index in indexes:
             progress()
             try:
-                data = os.pread(fd, source.length(there), there * source.chunk_bytes)
-            except OSError:  # the disk no longer gives it
+                data = os.pread(fd, source.length(source_index), source_index * source.chunk_bytes)
+            except OSError:  # skip an unreadable chunk
                 continue
-            yield there, chunk_digest(data, chunks.kind)
+            yield source_index, chunk_digest(data, chunks.kind)
 
-    filled = [there for there in range(source.count) if not source.is_zero(there)]
+    filled = [
+        source_index for source_index in range(source.count) if not source.is_zero(source_index)
+    ]
     sample = {*filled[:SAMPLES], *filled[:: max(1, len(filled) // SAMPLES)]}
     if any(chunks.found_among(digests(sorted(sample)))):
         yield from chunks.found_among(digests(filled))
 
 
 class Chunks:
-    """The chunks of an image by their digests, but for those of zeros. Pure.
+    """An index of an image's non-zero chunks by digest. No I/O.
 
-    Takes some 100 bytes a chunk, whatever is searched.
+    The index uses about 100 bytes per chunk, regardless of the images searched.
     """
 
     def __init__(self, manifest: Manifest) -> None:
         self.kind = manifest.kind
         self._manifest = manifest
-        self._first: dict[int, int] = {}  # the beginning of a digest: the last chunk that has it
-        self._next: dict[int, int] = {}  # a chunk: the one before it that has the same
+        self._first: dict[int, int] = {}  # digest prefix -> the last chunk with that prefix
+        self._next: dict[int, int] = {}  # chunk -> the previous chunk with the same prefix
         for index in range(manifest.count):
             if not manifest.is_zero(index):
                 key = _key(manifest.digest_of(index))
@@ -102,22 +104,22 @@ class Chunks:
                 self._first[key] = index
 
     def found_in(self, source: Manifest) -> Iterator[tuple[int, int]]:
-        """Those that another image has: each one's index, and one that it has there."""
+        """Yield ``(index, source_index)`` for each chunk that the image `source` also contains."""
         return self.found_among(enumerate(map(source.digest_of, range(source.count))))
 
     def found_among(self, digests: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, int]]:
-        """The same, given some chunks of that image: each one's index there, and its digest."""
+        """Like `found_in`, given ``(source_index, digest)`` pairs for some of the source chunks."""
         repeated = set[int]()
-        for there, digest in digests:
+        for source_index, digest in digests:
             key = _key(digest)
             index = self._first.get(key)
-            if index in self._next:  # once is enough: else it takes the square of how often
+            if index in self._next:  # handle a repeated digest once, to avoid quadratic time
                 if key in repeated:
                     continue
                 repeated.add(key)
             while index is not None:
                 if self._manifest.digest_of(index) == digest:
-                    yield index, there
+                    yield index, source_index
                 index = self._next.get(index)
 
 

@@ -1,4 +1,4 @@
-"""The disk that a store is on: what images take there, and what is promised to those that come."""
+"""Measures the disk usage of an image store and reserves space for imports."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from blixard.images.space import Reservation, SpaceLedger
 
 
 class Room:
-    """The room of one store.
+    """The space accounting of one store.
 
-    :param max_bytes: what all images may take on disk, or None for as much as fits.
+    :param max_bytes: the limit on the disk usage of all images, or None for no limit.
     """
 
     def __init__(self, layout: Layout, max_bytes: int | None) -> None:
@@ -29,7 +29,7 @@ class Room:
     async def reserve(
         self, reservation: Reservation, needed_bytes: int, *, wanted_bytes: int = 0
     ) -> None:
-        """Promise space to an upload; see `SpaceLedger.extend`.
+        """Reserve space for an upload; see `SpaceLedger.extend`.
 
         :raises BlixardError: RESOURCE_EXHAUSTED.
         """
@@ -48,29 +48,28 @@ class Room:
                 )
 
     def release(self, reservation: Reservation) -> None:
-        """Give back the space that `reserve` promised."""
+        """Release the space reserved by `reserve`."""
         self._ledger.release(reservation)
 
     async def measured(self) -> tuple[int, int]:
-        """What images take now, and what they may take beyond it, in bytes.
+        """Return the bytes that images use and the bytes still available to images.
 
-        :raises BlixardError: INTERNAL when the disk cannot be asked.
+        :raises BlixardError: INTERNAL if the file system cannot be queried.
         """
         free, used = await self._look(True)
         return used, self._ledger.left(free_bytes=free, used_bytes=used)
 
     async def _look(self, usage: bool) -> tuple[int, int]:
-        """What the file system has free, and what the images take, 0 where that is not asked.
+        """Return the free bytes and the bytes used by images. The latter is 0 unless `usage`.
 
-        Images that arrive count among them. What is left of a transfer that nobody goes on with
-        counts as free.
+        Active transfers count as used. Abandoned transfers count as free.
         """
 
         def measure() -> tuple[int, int]:
             images = self._layout.find_images() if usage else ()
-            going, left = resuming.measure(self._layout, time.time())
-            used = going + sum(map(_allocated, images)) if usage else 0
-            return free_bytes(self.root) + left, used
+            active_bytes, abandoned_bytes = resuming.measure(self._layout, time.time())
+            used = active_bytes + sum(map(_allocated, images)) if usage else 0
+            return free_bytes(self.root) + abandoned_bytes, used
 
         with storage_errors(self.root, "measure free space"):
             return await in_thread(measure)

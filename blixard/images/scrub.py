@@ -1,4 +1,4 @@
-"""Reading every stored image again from time to time, gently, to find bits that have rotted."""
+"""Periodically verifies every stored image at low priority, to detect bit rot."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from blixard.images.verifying import Rehash
 from blixard.model.errors import BlixardError
 
 SLICE_BYTES = 4 << 20
-"""What is read at a time: at the usual rate a fifth of a second, then a pause."""
+"""The bytes read between two pauses: a fifth of a second's worth at the usual rate."""
 
 LOOK_AGAIN_SECONDS = 3600.0
-"""How often it is looked for work although none was due: clocks are set, files are removed."""
+"""The longest sleep between checks, because the clock and the stored files can change."""
 
 RETRY_SECONDS = 3600.0
 
-# linux/ioprio.h: the idle class, served when nobody else wants the disk; honoured by bfq.
+# From linux/ioprio.h. The idle class gets the disk only when it is otherwise idle; bfq honours it.
 _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}
 _WHO_PROCESS, _IDLE = 1, 3 << 13
 
@@ -32,14 +32,14 @@ _log = structlog.get_logger(__name__)
 
 
 class Scrub:
-    """Verifies the images of a store, one after the other.
+    """Verifies the images of a store, one at a time.
 
-    :param interval_seconds: how long an image may go without being read; 0 to read none.
-    :param bytes_per_second: what is read at most, in the mean over an image.
-    :param report: makes known what the store knows to be damaged; called before each image
-        and after it. May raise BlixardError, and is called again.
-    :param observe: hears how many bytes were read.
-    :param clock: Unix seconds.
+    :param interval_seconds: the time between two verifications of an image; 0 disables them.
+    :param bytes_per_second: the limit on the average read rate per image.
+    :param report: reports the store's damaged images; called before and after each verification.
+        If it raises BlixardError, the next call serves as the retry.
+    :param observe: called with the number of bytes read.
+    :param clock: returns the time in Unix seconds.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class Scrub:
         self._postponed: dict[str, float] = {}
 
     async def run(self) -> None:
-        """Until it is cancelled. An image that is being read then is read anew another time."""
+        """Run until cancelled. An interrupted verification later restarts from the beginning."""
         thread = OwnThread("scrub", lambda: None)
         try:
             await thread.run(_be_idle)
@@ -97,7 +97,9 @@ class Scrub:
         except BlixardError as error:
             _log.error("cannot list the images to verify", error=str(error))
             return None
-        self._postponed = {one: at for one, at in self._postponed.items() if one in verified}
+        self._postponed = {
+            sha256: at for sha256, at in self._postponed.items() if sha256 in verified
+        }
         return next_due(
             verified,
             now=self._clock(),
@@ -134,7 +136,7 @@ class Scrub:
 
 
 def _be_idle() -> None:
-    """Let the calling thread's reads wait for everybody else's, where the kernel can."""
+    """Give the calling thread idle I/O priority, if the kernel supports that."""
     number = _IOPRIO_SET.get(platform.machine())
     if number is None:
         return

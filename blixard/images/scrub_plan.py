@@ -1,4 +1,4 @@
-"""When an image is read again, and how fast. Pure."""
+"""Decides which image to scrub next and paces the reads. No I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import msgspec
 
 
 class Due(msgspec.Struct, frozen=True, kw_only=True):
-    """The next image to read, and when (Unix seconds)."""
+    """The next image to verify, and the due time in Unix seconds."""
 
     sha256: str
     at: float
@@ -21,19 +21,19 @@ def next_due(
     interval_seconds: float,
     postponed: Mapping[str, float],
 ) -> Due | None:
-    """The image whose turn it is: the one that was not looked at for the longest time.
+    """Return the image that is due first, normally the least recently verified image.
 
-    What was verified is told by the disk, so a daemon that starts anew goes on where it was. A
-    time in the future, from a clock that was ahead, counts as none.
+    Verification times are stored on disk, so the schedule survives a daemon restart. An image
+    whose time is in the future, because the clock was ahead, is due immediately.
 
-    :param verified: images and when each was last found intact, stored, or damaged.
-    :param postponed: images that could not be read, and when to try them again.
+    :param verified: the time at which each image was last verified (intact or not) or stored.
+    :param postponed: the retry time of each image that could not be read.
     """
     due = [
         Due(sha256=sha256, at=max(_since(at, now, interval_seconds), postponed.get(sha256, 0.0)))
         for sha256, at in verified.items()
     ]
-    return min(due, key=lambda one: (one.at, one.sha256), default=None)
+    return min(due, key=lambda candidate: (candidate.at, candidate.sha256), default=None)
 
 
 def _since(at: float, now: float, interval_seconds: float) -> float:
@@ -41,5 +41,5 @@ def _since(at: float, now: float, interval_seconds: float) -> float:
 
 
 def pause_seconds(done_bytes: int, elapsed_seconds: float, bytes_per_second: int) -> float:
-    """How long to wait so that no more than the rate is read on the whole."""
+    """Return the pause that keeps the average read rate at or below `bytes_per_second`."""
     return max(0.0, done_bytes / bytes_per_second - elapsed_seconds)

@@ -1,4 +1,4 @@
-"""A stored image as other nodes read it."""
+"""Opens a stored image for serving to other nodes."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Stored:
-    """A complete image: what `Arriving` is to its readers. Made by `open_stored`."""
+    """A complete image with the same read interface as `Arriving`. Created by `open_stored`."""
 
     def __init__(self, manifest: Manifest, fd: int) -> None:
         self.manifest = manifest
         self._fd = fd
 
     def missing(self) -> Bitmap:
-        """No chunk."""
+        """Return an empty bitmap, because no chunk is missing."""
         return Bitmap(self.manifest.count)
 
     def has(self, index: int) -> bool:
-        """Whether there is such a chunk."""
+        """Return whether `index` is a valid chunk index."""
         return 0 <= index < self.manifest.count
 
     def chunk(self, index: int) -> bytes:
-        """The bytes of a chunk, as the disk has them now. :raises OSError: from it."""
+        """Read a chunk without verifying it. :raises OSError: on a disk error."""
         return os.pread(self._fd, self.manifest.length(index), index * self.manifest.chunk_bytes)
 
     def fileno(self) -> int:
-        """The file, to be read; open until `close`."""
+        """Return the read-only descriptor, which is valid until `close`."""
         return self._fd
 
     def close(self) -> None:
@@ -43,13 +43,14 @@ class Stored:
 
 
 def open_stored(root: Path, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) -> Stored:
-    """Open an image to give it to others; it may be deleted meanwhile.
+    """Open an image for serving. The image is not locked and may be deleted while it is open.
 
-    One that has no manifest of these kinds gets the first, which takes as long as reading it whole.
+    If the image has no manifest of any of `kinds`, a manifest of the first kind is computed, which
+    requires reading the entire image.
 
     :param root: the directory of the image store.
-    :raises BlixardError: INVALID_ARGUMENT, field ``sha256``; NOT_FOUND; FAILED_PRECONDITION when
-        it is damaged; INTERNAL.
+    :raises BlixardError: INVALID_ARGUMENT, field ``sha256``; NOT_FOUND; FAILED_PRECONDITION if
+        the image is damaged; INTERNAL.
     """
     layout = Layout(root)
     path, mark = layout.image(sha256), layout.damage_mark(sha256)

@@ -1,8 +1,8 @@
-"""Opening an image to import by its path, beneath directories the administrator configured.
+"""Safely opens an import source by path, beneath the directories that the administrator allows.
 
-No link is followed below such a directory, so nobody who may write there can point the daemon at
-another file. openat2(2) does that in one step; where the kernel lacks it or a seccomp profile
-denies it, the path is walked a component at a time.
+Symbolic links below such a directory are never followed, so a user with write access there cannot
+point the daemon at another file. openat2(2) enforces this in one step. If the kernel lacks that
+call or a seccomp profile denies it, the path is walked one component at a time.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from pathlib import Path, PurePosixPath
 
 from blixard.model.errors import BlixardError, Code, invalid
 
-_SYS_OPENAT2 = 437  # the same on every architecture Linux got it on, but Alpha
+_SYS_OPENAT2 = 437  # the same on every architecture except Alpha
 _RESOLVE_NO_MAGICLINKS = 0x02
 _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_BENEATH = 0x08
 _AGAIN_MAX = 16
 
-# O_PATH names the file without opening it: neither a FIFO that would block, nor a device whose
-# opening alone can act (rewind a tape, arm a watchdog), is touched before its type is known.
+# O_PATH refers to a file without opening it, so the file type can be checked first. Opening a FIFO
+# would block, and opening a device can have side effects (rewinding a tape, arming a watchdog).
 _NAME_ONLY = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -43,12 +43,12 @@ _libc = ctypes.CDLL(None, use_errno=True)
 def open_beneath(roots: Sequence[Path], path: str) -> int:
     """Open a regular file for reading; the caller closes the descriptor. Blocking.
 
-    :param roots: absolute directories; a path beneath none of them is refused. They may be
-        reached through links themselves: who configures them is trusted.
-    :param path: absolute, without ``..``.
-    :raises BlixardError: PERMISSION_DENIED outside the roots, through a link, or where the
-        file's mode forbids it; NOT_FOUND; INVALID_ARGUMENT when it is not an absolute path or
-        not a regular file; INTERNAL for other errors. Field ``source``.
+    :param roots: the allowed directories, as absolute paths. The roots themselves may contain
+        symbolic links, because the administrator is trusted.
+    :param path: an absolute path without ``..``.
+    :raises BlixardError: with field ``source``: PERMISSION_DENIED if the path is outside the roots,
+        contains a link or is not readable; NOT_FOUND; INVALID_ARGUMENT if the path is not absolute
+        or not a regular file; INTERNAL for other errors.
     """
     root, relative = _split(roots, path)
     try:
@@ -64,7 +64,7 @@ def open_beneath(roots: Sequence[Path], path: str) -> int:
 
 
 def _split(roots: Sequence[Path], path: str) -> tuple[Path, PurePosixPath]:
-    """The root that holds ``path``, and the way from there."""
+    """Return the root that contains ``path``, and the path relative to that root."""
     wanted = PurePosixPath(path)
     if "\0" in path or not wanted.is_absolute():
         raise invalid("source", f"{path!r} is not an absolute path")
@@ -88,25 +88,25 @@ def _open_regular(root_fd: int, relative: PurePosixPath, path: str) -> int:
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
         if not stat.S_ISREG(mode):
             raise invalid("source", f"{path!r} is not a regular file")
-        # This reopens the very inode just looked at; nothing can be swapped in between.
+        # This reopens the inode that was just checked, so the file cannot be swapped in between.
         return os.open(f"/proc/self/fd/{named}", os.O_RDONLY | os.O_CLOEXEC)
     finally:
         os.close(named)
 
 
 def _name_file(root_fd: int, relative: PurePosixPath) -> int:
-    """An O_PATH descriptor of the file, by openat2 where there is one. Raises OSError."""
+    """Return an O_PATH descriptor of the file, using openat2 if available. Raises OSError."""
     try:
         return name_by_openat2(root_fd, relative)
     except OSError as error:
-        # Seccomp profiles older than the call answer EPERM, which openat2 with O_PATH never does.
+        # Seccomp profiles that predate openat2 return EPERM, which openat2 with O_PATH never does.
         if error.errno not in (errno.ENOSYS, errno.EPERM):
             raise
         return name_by_walk(root_fd, relative)
 
 
 def name_by_openat2(root_fd: int, relative: PurePosixPath) -> int:
-    """An O_PATH descriptor of a file beneath ``root_fd``, no link followed. Raises OSError."""
+    """Return an O_PATH descriptor beneath ``root_fd`` without following links. Raises OSError."""
     resolve = _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS | _RESOLVE_NO_MAGICLINKS
     how = _OpenHow(flags=_NAME_ONLY, mode=0, resolve=resolve)
     name = os.fsencode(str(relative))
@@ -128,10 +128,10 @@ def name_by_openat2(root_fd: int, relative: PurePosixPath) -> int:
 
 
 def name_by_walk(root_fd: int, relative: PurePosixPath) -> int:
-    """The same as `name_by_openat2` with openat(2) alone, one component after the other.
+    """Emulate `name_by_openat2` by calling openat(2) for one component at a time.
 
-    A component that is a link is named but never followed; asking for anything beneath it
-    answers ELOOP, as openat2 does.
+    A symbolic link is opened but never followed. A path that continues beneath a link fails with
+    ELOOP, as with openat2.
     """
     current = os.dup(root_fd)
     try:

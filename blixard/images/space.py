@@ -1,4 +1,4 @@
-"""Whether an import fits, counting what the others under way have yet to write. Pure."""
+"""Decides whether an import fits, allowing for the space reserved by other imports. No I/O."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Reservation:
-    """The space one import may fill: ``promised_bytes`` in all, ``written_bytes`` so far."""
+    """The space of one import: ``promised_bytes`` reserved, of which ``written_bytes`` are used."""
 
     def __init__(self) -> None:
         self.promised_bytes = 0
@@ -17,14 +17,14 @@ class Reservation:
 
     @property
     def pending_bytes(self) -> int:
-        """Promised and not yet taken from the file system."""
+        """The bytes reserved but not yet written."""
         return max(0, self.promised_bytes - self.written_bytes)
 
 
 class SpaceLedger:
     """The reservations of one store.
 
-    :param max_bytes: what all images may take on disk, or None for as much as fits.
+    :param max_bytes: the limit on the disk usage of all images, or None for no limit.
     """
 
     def __init__(self, root: Path, max_bytes: int | None) -> None:
@@ -41,13 +41,12 @@ class SpaceLedger:
         free_bytes: int,
         used_bytes: int,
     ) -> None:
-        """Promise a reservation more, or leave it as it was.
+        """Enlarge a reservation. On failure, the reservation is unchanged.
 
-        :param needed_bytes: promised in any case.
-        :param wanted_bytes: promised instead when it is more and there is so much; else all
-            that is left.
-        :param free_bytes: what the file system has free now.
-        :param used_bytes: what the published images take on disk now.
+        :param needed_bytes: the minimum increase.
+        :param wanted_bytes: the preferred increase, granted as far as space is available.
+        :param free_bytes: the current free space of the file system.
+        :param used_bytes: the current disk usage of the published images.
         :raises BlixardError: RESOURCE_EXHAUSTED.
         """
         available = free_bytes - self.pending_bytes
@@ -67,7 +66,7 @@ class SpaceLedger:
         reservation.promised_bytes += max(needed_bytes, min(wanted_bytes, available))
 
     def left(self, *, free_bytes: int, used_bytes: int) -> int:
-        """What could be promised now; the arguments are those of `extend`."""
+        """Return the bytes that can still be reserved. The arguments are as for `extend`."""
         left = free_bytes - self.pending_bytes
         if self._max_bytes is not None:
             promised = sum(other.promised_bytes for other in self._open)
@@ -76,9 +75,9 @@ class SpaceLedger:
 
     @property
     def pending_bytes(self) -> int:
-        """What all imports under way have yet to write."""
-        return sum(one.pending_bytes for one in self._open)
+        """The bytes that all active imports have reserved but not yet written."""
+        return sum(reservation.pending_bytes for reservation in self._open)
 
     def release(self, reservation: Reservation) -> None:
-        """End a reservation; once is enough, twice does no harm."""
+        """Release a reservation. Idempotent."""
         self._open.discard(reservation)

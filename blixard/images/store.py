@@ -1,7 +1,7 @@
-"""The content-addressed store: sparse image files under the SHA-256 of their content.
+"""Implements the content-addressed image store: sparse files named after their SHA-256.
 
-The file is all there is to an image: its facts are read back from its header, so there is no
-second record that could disagree. An image appears whole or not at all, and is never changed.
+An image's metadata is read from the file's header, so there is no second record that could
+disagree with the file. An image is added atomically, and its content never changes.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ class ImageStore:
     """The images of one node.
 
     :param root: the store's directory, created by `open`.
-    :param max_bytes: what all images may take on disk, or None for as much as fits.
-    :param max_virtual_size_bytes: the largest disk that an image taken in may describe.
-    :param examine: looks into a qcow2 image by its descriptor before it is stored, and raises
-        BlixardError to refuse it; or None to be content with its header.
-    :param manifest_kind: says which kind of manifest an image gets that is imported now.
+    :param max_bytes: the limit on the disk usage of all images, or None for no limit.
+    :param max_virtual_size_bytes: the maximum virtual disk size of an imported image.
+    :param examine: checks a qcow2 image, given its descriptor, before the image is stored, and
+        raises BlixardError to reject it. If None, only the header is checked.
+    :param manifest_kind: returns the kind of manifest to create for a new import.
     """
 
     def __init__(
@@ -75,11 +75,11 @@ class ImageStore:
         )
 
     async def open(self) -> None:
-        """Create the directories and remove what nobody needs any more; before anything else.
+        """Create the directories and remove leftover files. Call this before any other method.
 
-        That is what killed imports left, and what began to arrive from other nodes long ago.
+        Leftovers are the files of killed imports, expired transfers and orphaned manifests.
 
-        :raises BlixardError: INTERNAL when the directory cannot be used.
+        :raises BlixardError: INTERNAL if the directory cannot be used.
         """
 
         def prepare() -> None:
@@ -99,14 +99,14 @@ class ImageStore:
         expected_sha256: str = "",
         published: Published | None = None,
     ) -> Upload | Comparison:
-        """Start an upload; where an image of the expected hash is here, it is only compared.
+        """Start an upload. If the expected image is already stored, the bytes are only verified.
 
-        :param size: the bytes to come, or None when that is not known.
-        :param declared_format: ``raw``, ``qcow2``, or ``""`` to go by the content.
-        :param expected_sha256: the content's hash, or ``""`` to take any content.
-        :param published: where the bytes may have any form that disks are published in. The hash
-            is theirs then, and the declared format that of the image which is made of them.
-        :raises BlixardError: INVALID_ARGUMENT; RESOURCE_EXHAUSTED when it cannot fit.
+        :param size: the expected number of bytes, or None if unknown.
+        :param declared_format: ``raw``, ``qcow2``, or ``""`` to detect the format.
+        :param expected_sha256: the content's hash, or ``""`` to accept any content.
+        :param published: if given, the source may need unpacking or conversion. The expected hash
+            then applies to the source, and the declared format to the resulting image.
+        :raises BlixardError: INVALID_ARGUMENT; RESOURCE_EXHAUSTED if the image does not fit.
         """
         if size is not None and size < 0:
             raise invalid("size", f"{size} bytes is less than none")
@@ -123,7 +123,7 @@ class ImageStore:
     ) -> StoredImage:
         """Copy an open regular file into the store.
 
-        :param fd: stays the caller's to close; its position moves.
+        :param fd: remains owned by the caller; the file position changes.
         :raises BlixardError: as `begin` and `Upload.commit` do; FAILED_PRECONDITION, field
             ``source``, when the file changed while it was read.
         """
@@ -146,25 +146,25 @@ class ImageStore:
             return await upload.commit()
 
     async def kept(self, key: str) -> Kept | None:
-        """What an interrupted import has left under a key: see `Published`."""
+        """Return the prefix that an interrupted import saved under `key`; see `Published`."""
         with storage_errors(self.root, "look for what has arrived"):
             return await in_thread(Keeping(self._layout, key).look)
 
     async def is_archive(self, sha256: str) -> bool:
-        """Whether an image is a tar or zip archive, which was declared a raw disk."""
+        """Return whether an image is a tar or zip archive that was imported as a raw disk."""
         return await in_thread(lambda: _stored_form(self.path(sha256), "")) in forms.ARCHIVES
 
     def path(self, sha256: str) -> Path:
-        """The path an image has or would have; to use it, `hold` it.
+        """Return the path of an image, which need not exist. Use `hold` to access the file.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
         """
         return self._layout.image(sha256)
 
     async def get(self, sha256: str) -> StoredImage | None:
-        """The facts of an image, or None when it is not here, or known to be damaged.
+        """Return an image's metadata, or None if the image is absent or marked as damaged.
 
-        :raises BlixardError: INTERNAL when the stored file turns out to be damaged now.
+        :raises BlixardError: INTERNAL if the stored file's header turns out to be damaged.
         """
         path, mark = self.path(sha256), self._layout.damage_mark(sha256)
         with storage_errors(self.root, f"read image {sha256}"):
@@ -173,14 +173,14 @@ class ImageStore:
     async def verify(
         self, sha256: str, *, progress: Progress | None = None, step: Step | None = None
     ) -> str:
-        """Read an image back from the disk and hash it; what is wrong with it, or ''.
+        """Read and hash an image; return a description of the problem, or '' if it is intact.
 
-        One that has another content now, or that the disk no longer gives, is marked: `hold`
-        refuses it and `get` knows it no more, until an import of the same content replaces it or
-        it is verified intact. What is already built on it goes on.
+        A corrupt or unreadable image is marked as damaged: `hold` refuses the image and `get`
+        returns None, until an import of the same content repairs it or a later verification
+        succeeds. Existing disks that are based on the image are not stopped.
 
-        :param step: reads the next part, as `Rehash.step`; by default as fast as it goes.
-        :raises BlixardError: INTERNAL when the mark cannot be made.
+        :param step: reads the next slice, like `Rehash.step`. The default is not rate-limited.
+        :raises BlixardError: INTERNAL if the damage marker cannot be written.
         """
         path, mark = self.path(sha256), self._layout.damage_mark(sha256)
         with storage_errors(self.root, f"verify image {sha256}"):
@@ -202,30 +202,30 @@ class ImageStore:
         return problem
 
     async def _is_whole(self, sha256: str) -> bool:
-        """Whether an image is here, not known to be damaged, and looks like one."""
+        """Return whether an image exists, is not marked as damaged, and has a valid header."""
         try:
             return await self.get(sha256) is not None
         except BlixardError:
             return False
 
     async def is_sound(self, sha256: str) -> bool:
-        """Whether an image's file is there and not known to be damaged; it is not read."""
+        """Return whether an image exists and is not marked as damaged. The file is not read."""
         path, mark = self.path(sha256), self._layout.damage_mark(sha256)
         with storage_errors(self.root, f"look for image {sha256}"):
             return await in_thread(lambda: path.exists() and not mark.exists())
 
     async def last_verified(self) -> dict[str, float]:
-        """When each image was last read whole (Unix seconds): verified, or else stored."""
+        """Return when each image was last verified, or else stored, in Unix seconds."""
         with storage_errors(self.root, "list the images"):
             return await in_thread(lambda: last_verified(self._layout))
 
     async def list(self) -> tuple[StoredImage, ...]:
-        """Every image, ordered by hash; a damaged one is logged and left out."""
+        """Return all images, ordered by hash. An image with a bad header is logged and omitted."""
         with storage_errors(self.root, "list the images"):
             return await in_thread(lambda: read_all(self._layout))
 
     async def delete(self, sha256: str) -> bool:
-        """Remove an image; False when it was not here.
+        """Remove an image; return False if the image did not exist.
 
         :raises BlixardError: FAILED_PRECONDITION when the image is held.
         """
@@ -234,12 +234,12 @@ class ImageStore:
 
     @asynccontextmanager
     async def claim(self, sha256: str) -> AsyncIterator[Callable[[], Awaitable[bool]]]:
-        """Keep an image from being held, to decide whether it goes; gives what removes it.
+        """Lock an image while the caller decides on its deletion; yield a function that deletes it.
 
-        Whoever wants to `hold` it waits for the end. What is given answers False where there is no
-        such image.
+        Callers of `hold` wait until the claim is released. The yielded function returns False if
+        the image does not exist.
 
-        :raises BlixardError: FAILED_PRECONDITION when the image is held, or claimed already.
+        :raises BlixardError: FAILED_PRECONDITION if the image is held or already claimed.
         """
         path = self.path(sha256)
         async with self._holds.claim(path) as is_there:
@@ -254,10 +254,10 @@ class ImageStore:
 
     @asynccontextmanager
     async def hold(self, sha256: str) -> AsyncIterator[Path]:
-        """Keep an image from being deleted while something is made on it; gives its path.
+        """Protect an image from deletion, e.g. while a disk is created from it; yield its path.
 
-        :raises BlixardError: NOT_FOUND when it is not here; FAILED_PRECONDITION when it is known
-            to be damaged.
+        :raises BlixardError: NOT_FOUND if the image does not exist; FAILED_PRECONDITION if the
+            image is marked as damaged.
         """
         path, mark = self.path(sha256), self._layout.damage_mark(sha256)
         async with self._holds.hold(path):
@@ -269,7 +269,7 @@ class ImageStore:
             yield path
 
     async def expire(self) -> None:
-        """Remove what began to arrive from other nodes long ago.
+        """Remove the files of transfers and imports that were abandoned long ago.
 
         :raises BlixardError: INTERNAL when the disk fails.
         """
@@ -277,9 +277,9 @@ class ImageStore:
             await in_thread(lambda: resuming.remove_old(self._layout, time.time()))
 
     async def room(self) -> tuple[int, int]:
-        """What images take now, and what they may take beyond it, in bytes.
+        """Return the bytes that images use and the bytes still available to images.
 
-        :raises BlixardError: INTERNAL when the disk cannot be asked.
+        :raises BlixardError: INTERNAL if the file system cannot be queried.
         """
         return await self._room.measured()
 
@@ -296,7 +296,7 @@ class ImageStore:
             check_sha256(expected_sha256)
         compares = published is None or not (published.sha512 or published.kept)
         if compares and expected_sha256 and await self._is_whole(expected_sha256):
-            # Older versions stored an archive as a raw disk: that is not what is meant now.
+            # Older versions stored an archive as a raw disk, but this import has to unpack it.
             form = await in_thread(
                 lambda: _stored_form(self.path(expected_sha256), declared_format)
             )
@@ -314,17 +314,17 @@ class ImageStore:
         expected_sha256: str,
         published: Published | None,
     ) -> Upload:
-        how = published or Published()
-        keeping = Keeping(self._layout, how.keep_as) if how.keep_as else None
+        options = published or Published()
+        keeping = Keeping(self._layout, options.keep_as) if options.keep_as else None
         kind = self._manifest_kind()
         with storage_errors(self.root, "create a file", needed_bytes=size):
             partial = await in_thread(
                 lambda: PartialFile(
                     self._layout,
-                    with_sha512=bool(how.sha512),
+                    with_sha512=bool(options.sha512),
                     kind=kind,
                     keeping=keeping,
-                    kept=how.kept,
+                    kept=options.kept,
                 ),
                 undo=PartialFile.discard,
             )
@@ -342,10 +342,12 @@ class ImageStore:
             published=published,
         )
         try:
-            here = 0 if how.kept is None else how.kept.size_bytes
-            await self._room.reserve(reservation, max(0, needed - here))
-            if how.kept is not None:
-                await upload.go_on(how.kept, lambda done, _: how.progress("resuming", done, here))
+            resumed_bytes = 0 if options.kept is None else options.kept.size_bytes
+            await self._room.reserve(reservation, max(0, needed - resumed_bytes))
+            if options.kept is not None:
+                await upload.go_on(
+                    options.kept, lambda done, _: options.progress("resuming", done, resumed_bytes)
+                )
         except BaseException:
             self._room.release(reservation)
             await upload.leave()
@@ -355,7 +357,7 @@ class ImageStore:
     async def _prepare(
         self, fd: int, declared_format: str, expected_sha256: str, published: Published
     ) -> StoredImage:
-        """Make an image of a file where it lies, while it is hashed."""
+        """Unpack or convert a source in place, and hash the source concurrently."""
         before = os.fstat(fd)
         work = hashed(fd, with_sha512=bool(published.sha512))
         hashing = spawn(work, name="hash an image's source", on_failure=lambda _: None)
@@ -370,7 +372,7 @@ class ImageStore:
                     fd, declared_format, published.progress, done_with=check
                 )
             except BlixardError:
-                await check()  # another file than was meant explains whatever else is wrong
+                await check()  # a wrong or modified source is the more useful error to report
                 raise
             return replace(image, source=replace(await hashing, form=layers))
         finally:
@@ -379,7 +381,10 @@ class ImageStore:
 
 
 def _is_read_in_place(fd: int, declared_format: str) -> bool:
-    """Whether a file is prepared without a copy. qemu-img opens it anew, as the sandbox's user."""
+    """Return whether a source can be unpacked or converted without being copied first.
+
+    qemu-img reopens the file as the sandbox user, so its input has to be world-readable.
+    """
     form = form_of(fd, declared_format)
     if form in forms.CONVERTED or form is forms.Form.TAR:
         return bool(os.fstat(fd).st_mode & stat.S_IROTH)
@@ -387,7 +392,7 @@ def _is_read_in_place(fd: int, declared_format: str) -> bool:
 
 
 def _stored_form(path: Path, declared_format: str) -> forms.Form | None:
-    """What a stored file would be taken for today; None for no disk."""
+    """Return the format that an import would detect in a stored file, or None if it is no disk."""
     try:
         with path.open("rb") as file:
             return form_of(file.fileno(), declared_format)

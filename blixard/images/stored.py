@@ -1,4 +1,4 @@
-"""An image in the store, and its facts read back from the file itself."""
+"""Reads the metadata of a stored image from the image file."""
 
 from __future__ import annotations
 
@@ -21,11 +21,12 @@ _log = logging.getLogger(__name__)
 class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
     """One image of the store.
 
-    :param size_bytes: the file's length, holes included; what its SHA-256 covers.
-    :param allocated_bytes: what the file takes on disk.
-    :param virtual_size_bytes: the disk that a guest sees.
-    :param manifest_digest: of the manifest beside it; '' where it has none yet.
-    :param source: what the import that gives this has made it of; the store keeps no note of it.
+    :param size_bytes: the file's length including holes, all of which the SHA-256 covers.
+    :param allocated_bytes: the disk space that the file uses.
+    :param virtual_size_bytes: the size of the disk that a guest sees.
+    :param manifest_digest: the digest of the image's manifest, or '' if there is none yet.
+    :param source: the file that the image was made from. Only an import's result has this field;
+        the store does not persist it.
     """
 
     sha256: str
@@ -44,7 +45,7 @@ def describe(
     declared_format: str = "",
     max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
 ) -> StoredImage:
-    """The facts of an open image file whose content has the given hash.
+    """Validate an open image file with the given hash, and return its metadata.
 
     :raises BlixardError: INVALID_ARGUMENT as `probe` does.
     :raises OSError: when the file cannot be read.
@@ -66,7 +67,7 @@ def describe(
 
 
 def read_all(layout: Layout) -> tuple[StoredImage, ...]:
-    """Every image of a store, ordered by hash; a damaged one is logged and left out.
+    """Return all images, ordered by hash. An image with a bad header is logged and omitted.
 
     Blocking; raises OSError.
     """
@@ -83,9 +84,9 @@ def read_all(layout: Layout) -> tuple[StoredImage, ...]:
 
 
 def read(layout: Layout, path: Path) -> StoredImage | None:
-    """The facts of the image at a path, or None where there is none. Blocking; raises OSError.
+    """Return the metadata of the image at `path`, or None if absent. Blocking; raises OSError.
 
-    :raises BlixardError: INTERNAL when it is damaged.
+    :raises BlixardError: INTERNAL if the image's header is damaged.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
@@ -95,7 +96,7 @@ def read(layout: Layout, path: Path) -> StoredImage | None:
         image = describe(fd, path.name)
         return replace(image, manifest_digest=manifests.digest_of(layout, path.name))
     except BlixardError as error:
-        # What was checked when it was stored no longer holds: the disk's fault, not a caller's.
+        # The image was valid when it was stored, so the disk is at fault and not the caller.
         message = f"the stored image {path} is damaged: {error.message}"
         raise BlixardError(Code.INTERNAL, message) from error
     finally:

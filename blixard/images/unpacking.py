@@ -1,4 +1,4 @@
-"""Has the unpacker take a disk out of a compressed file or an archive, in the sandbox."""
+"""Runs the sandboxed unpacker to extract a disk from a compressed file or an archive."""
 
 from __future__ import annotations
 
@@ -17,10 +17,11 @@ _log = structlog.get_logger(__name__)
 
 
 class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
-    """What the unpacker says.
+    """The result that the unpacker reports.
 
-    :param layers: those around the disk, the outermost first.
-    :param place: offset and length where the disk lies in the source as it is; else it was written.
+    :param layers: the compression and archive formats around the disk, outermost first.
+    :param place: the disk's offset and length if it can be read in place from the source, or None
+        if the disk was written to the target.
     """
 
     layers: tuple[Form, ...] = ()
@@ -39,15 +40,15 @@ async def unpack(
     limits: Limits,
     as_tar: bool = False,
 ) -> Unpacked:
-    """Write the disk that a file holds into an empty one. The source's position tells how far.
+    """Extract the disk in `source` into the empty `target`. The source's position shows progress.
 
     :param as_tar: write all files of a compressed tar or a zip archive instead, as a plain tar.
-    :raises BlixardError: INVALID_ARGUMENT, field ``source``, where it is damaged or does not hold
-        just one disk.
-    :raises OSError: where a file cannot be read or written; EFBIG past the limit.
-    :raises TimeoutError: past the limit.
+    :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the source is damaged or does not
+        contain exactly one disk.
+    :raises OSError: if a file cannot be read or written; EFBIG if the size limit is exceeded.
+    :raises TimeoutError: if the time limit is exceeded.
     """
-    who = sandbox.identity
+    identity = sandbox.identity
     job = {
         "source": source,
         "form": form,
@@ -55,7 +56,7 @@ async def unpack(
         "declared_raw": declared_raw,
         "as_tar": as_tar,
         "limit": limits.file_bytes,
-        "identity": None if who is None else (who.uid, who.gid),
+        "identity": None if identity is None else (identity.uid, identity.gid),
     }
     ended = await Sandbox(None).run(
         sys.executable,
@@ -73,8 +74,8 @@ async def unpack(
     if answer.errno:
         raise OSError(answer.errno, os.strerror(answer.errno))
     if not answer.layers:
-        said = ended.errors.decode("utf-8", "replace")[-2000:]
-        _log.warning("the unpacker gave no answer", status=ended.status, said=said)
+        stderr = ended.errors.decode("utf-8", "replace")[-2000:]
+        _log.warning("the unpacker gave no answer", status=ended.status, said=stderr)
         raise ended.as_os_error() or invalid(
             "source", f"the {form.value} file cannot be read here: {UNPACK}"
         )

@@ -1,4 +1,4 @@
-"""One image on its way in as a stream of bytes."""
+"""Imports one image from a stream of bytes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ GROWTH_BYTES = 64 * 2**20
 _log = logging.getLogger(__name__)
 
 Examine = Callable[[int], Awaitable[None]]
-"""Looks into an image by its descriptor; raises BlixardError to refuse it."""
+"""Checks an image, given its descriptor; raises BlixardError to reject the image."""
 
 
 class _State(Enum):
@@ -46,12 +46,12 @@ class _State(Enum):
 
 
 class Upload:
-    """Bytes for one image; made by `ImageStore.begin`, for one writer at a time.
+    """An image upload for a single writer, created by `ImageStore.begin`.
 
-    An async context manager: what was not committed at its end is removed, or kept for a later
-    upload where `published` asks for that and nothing was wrong with it.
+    Use an upload as an async context manager. On exit, uncommitted data is deleted, unless
+    `published` asks to keep it for resuming and the data was not rejected.
 
-    :param published: None where the bytes have to be the image itself.
+    :param published: None if the bytes must be a raw or qcow2 image that is stored unchanged.
     """
 
     def __init__(
@@ -86,11 +86,11 @@ class Upload:
         self._settled: tuple[int, str] | None = None
 
     async def write(self, data: bytes) -> None:
-        """Take in the next bytes; a write that fails or is cancelled ends the upload.
+        """Append the next bytes. A write that fails or is cancelled ends the upload.
 
-        :raises BlixardError: INVALID_ARGUMENT, field ``size``, for more than was announced;
-            ``format`` or ``source`` once the first bytes show that `commit` would refuse them;
-            RESOURCE_EXHAUSTED when the store is full; FAILED_PRECONDITION after the end.
+        :raises BlixardError: INVALID_ARGUMENT, with field ``size`` for more bytes than announced,
+            or ``format`` or ``source`` as soon as the header shows that `commit` would fail;
+            RESOURCE_EXHAUSTED if the store is full; FAILED_PRECONDITION if the upload has ended.
         """
         self._check_open()
         try:
@@ -99,7 +99,7 @@ class Upload:
             await self.interrupt()
             raise
         except BaseException:
-            # At once, not when the caller comes round to it: a full disk wants its space back.
+            # Abort now instead of leaving that to the caller: a full disk needs the space back.
             await self.abort()
             raise
 
@@ -113,7 +113,7 @@ class Upload:
             needed = total - self._reservation.promised_bytes
             await self._room.reserve(self._reservation, needed, wanted_bytes=GROWTH_BYTES)
         if len(data) < importer.room:
-            importer.feed(data)  # a copy within memory, cheaper than the way to a thread
+            importer.feed(data)  # only a memory copy, which is cheaper than a thread switch
         else:
             with storage_errors(self._room.root, "write an image", needed_bytes=self._size):
                 await in_thread(lambda: importer.feed(data))
@@ -123,14 +123,14 @@ class Upload:
                 await in_thread(self._keep)
 
     async def go_on(self, kept: keeping.Kept, progress: Progress) -> None:
-        """Take in the beginning that the file has from an earlier upload.
+        """Resume an earlier upload by hashing the prefix that is already in the file.
 
-        :raises BlixardError: see `not_kept`, where it is not what it was.
+        :raises BlixardError: see `not_kept`, if the prefix no longer matches `kept`.
         """
         importer = self._partial.importer
         importer.present_bytes = self._kept_bytes = kept.size_bytes
         self._reservation.promised_bytes += kept.size_bytes
-        self._header = bytes(HEADER_BYTES)  # it was looked at
+        self._header = bytes(HEADER_BYTES)  # the earlier upload has checked the header
         await self.copy_from(self._partial.fd, progress)
         self._reservation.written_bytes = kept.size_bytes
         if await in_thread(importer.settle) != (kept.size_bytes, kept.sha256):
@@ -138,9 +138,9 @@ class Upload:
             raise not_kept()
 
     async def copy_from(self, fd: int, progress: Progress | None) -> None:
-        """Take in a whole open file; like `write` else. The content must be all of the image.
+        """Copy an entire open file, which must hold all of the image. Otherwise like `write`.
 
-        :raises BlixardError: FAILED_PRECONDITION, field ``source``, when it changes meanwhile.
+        :raises BlixardError: FAILED_PRECONDITION, field ``source``, if the file changes meanwhile.
         """
         self._check_open()
         copy = FileCopy(fd, self._partial.importer)
@@ -149,28 +149,28 @@ class Upload:
                 allocated = await in_thread(lambda: self._step(copy))
                 self._reservation.written_bytes = allocated
                 if (excess := allocated - self._reservation.promised_bytes) > 0:
-                    # The source's file system packs it tighter than this one.
+                    # The data takes more space here than on the source's file system.
                     await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
                 if progress is not None:
                     progress(self._partial.importer.size, copy.size)
             await in_thread(copy.check_unchanged)
 
     def lend(self) -> int:
-        """The empty file's descriptor, for a program in the sandbox to fill."""
+        """Return the empty file's descriptor, for a sandboxed program to write to."""
         return self._partial.lend()
 
     async def account(self) -> None:
-        """Have room promised for what that program has written.
+        """Reserve space for the data that the sandboxed program has written so far.
 
         :raises BlixardError: RESOURCE_EXHAUSTED.
         """
-        await in_thread(lambda: start_writeback(self._partial.fd))  # the disk works meanwhile
+        await in_thread(lambda: start_writeback(self._partial.fd))  # shortens the final fsync
         self._reservation.written_bytes = allocated = self._partial.allocated_bytes
         if (excess := allocated - self._reservation.promised_bytes) > 0:
             await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
 
     async def take_written(self, progress: Progress) -> None:
-        """Take in what that program has written, now that it has ended."""
+        """Hash the output of the sandboxed program after the program has exited."""
 
         def take_back() -> int:
             fd = self._partial.readable()
@@ -181,11 +181,11 @@ class Upload:
             await self.copy_from(await in_thread(take_back), progress)
 
     async def commit(self) -> StoredImage:
-        """Check what arrived and make it durable at its address; on failure, remove it.
+        """Validate the data and add the image to the store. On failure, delete the data.
 
-        :raises BlixardError: INVALID_ARGUMENT for too few bytes (field ``size``), another hash
-            (``sha256``), an image that is refused (``format``, ``source``);
-            RESOURCE_EXHAUSTED; FAILED_PRECONDITION after the end; INTERNAL.
+        :raises BlixardError: INVALID_ARGUMENT for too few bytes (field ``size``), a wrong hash
+            (``sha256``) or a rejected image (``format``, ``source``); RESOURCE_EXHAUSTED;
+            FAILED_PRECONDITION if the upload has ended; INTERNAL.
         """
         self._check_open()
         try:
@@ -199,17 +199,17 @@ class Upload:
         return image
 
     async def abort(self) -> None:
-        """Remove what has arrived; without effect after `commit` or another `abort`."""
+        """Delete the received data. Has no effect after `commit` or another `abort`."""
         if self._state is _State.OPEN:
             await self._end()
 
     async def interrupt(self) -> None:
-        """As `abort`, but what has arrived is kept where that was asked for."""
+        """Like `abort`, but keep the received data if the upload is resumable."""
         if self._state is _State.OPEN:
             await self._end(keep=self._keeps)
 
     async def leave(self) -> None:
-        """End it before its first byte: what an earlier upload has kept stays as it is."""
+        """End the upload before its first write, leaving an earlier upload's saved data intact."""
         self._state = _State.ABORTED
         if not self._is_gone:
             self._is_gone = True
@@ -231,7 +231,7 @@ class Upload:
             raise BlixardError(Code.FAILED_PRECONDITION, f"the upload is {self._state.value}")
 
     def _probe_early(self, data: bytes) -> None:
-        """Refuse after the first bytes, not after the last, as far as they tell."""
+        """Validate the header as soon as it is complete, so that a bad upload fails early."""
         wanted = HEADER_BYTES if self._size is None else min(HEADER_BYTES, self._size)
         if len(self._header) >= wanted:
             return
@@ -261,7 +261,7 @@ class Upload:
             raise invalid("size", f"{self._size} bytes were announced, {arrived} arrived")
 
         with storage_errors(self._room.root, "store an image", needed_bytes=arrived):
-            if self._keeps:  # what can be gone on with ends at a whole block
+            if self._keeps:  # a resumable prefix must end at a block boundary
                 self._settled = await in_thread(partial.importer.settle)
             sha256 = await in_thread(partial.importer.finish)
             source = SourceFile(sha256=sha256, sha512=partial.importer.sha512)
@@ -290,7 +290,7 @@ class Upload:
             return replace(image, source=source) if source.sha512 else image
 
     def _keep(self) -> bool:
-        """Make what has arrived durable for a later upload; False where it is too little."""
+        """Save the received data for resuming; return False if it is too little to be worth it."""
         assert self._published is not None
         size, sha256 = self._settled or self._partial.importer.settle()
         if size < RESUMED_BYTES_MIN:
@@ -313,7 +313,7 @@ class Upload:
             is_kept = False
             try:
                 is_kept = keep and self._keep()
-            except OSError as error:  # the caller is told why it was interrupted
+            except OSError as error:  # do not hide the error that interrupted the upload
                 _log.warning("cannot keep what has arrived of an image: %s", error)
             try:
                 if not is_kept:

@@ -1,4 +1,4 @@
-"""Reading a stored image back from the disk and hashing it, a slice at a time."""
+"""Verifies a stored image by reading it from the disk and hashing it, one slice at a time."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from blixard.aiokit.blocking import in_thread
 from blixard.images.layout import Layout, set_mark
 
 Progress = Callable[[int, int | None], None]
-"""Called on the event loop with the bytes done and the bytes in all, where that is known."""
+"""Called on the event loop with the bytes done and the total bytes, or None if unknown."""
 
 READ_BYTES = 1 << 20
 SLICE_BYTES = 32 * READ_BYTES
-"""What one `Rehash.step` reads: short enough for a prompt cancellation."""
+"""The bytes per `Rehash.step`, few enough for prompt cancellation."""
 
 
 class Rehash:
-    """Hashes an open file; blocking. The descriptor stays the caller's."""
+    """Hashes an open file. Blocking. The descriptor remains owned by the caller."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
@@ -31,8 +31,8 @@ class Rehash:
         self.done_bytes = 0
 
     def step(self, slice_bytes: int = SLICE_BYTES) -> bool:
-        """Read up to ``slice_bytes`` more; False at the end. :raises OSError: from the disk."""
-        # What the page cache holds may be better than what the disk does.
+        """Hash up to ``slice_bytes`` more; return False at the end of the file. :raises OSError:"""
+        # Drop cached pages first, because an intact cached copy would hide corruption on the disk.
         os.posix_fadvise(self._fd, self.done_bytes, slice_bytes, os.POSIX_FADV_DONTNEED)
         view = memoryview(self._buffer)
         stop = self.done_bytes + slice_bytes
@@ -45,21 +45,21 @@ class Rehash:
         return True
 
     def hexdigest(self) -> str:
-        """The SHA-256 of what was read, as 64 lowercase hex digits."""
+        """Return the SHA-256 of the bytes read so far, as 64 lowercase hex digits."""
         return self._sha256.hexdigest()
 
 
 Step = Callable[[Rehash], Awaitable[bool]]
-"""Reads the next part of a file that is hashed; False at its end."""
+"""Hashes the next slice of a file; returns False at the end of the file."""
 
 
 async def at_once(work: Rehash) -> bool:
-    """The next part, as fast as it goes."""
+    """Hash the next slice without a rate limit."""
     return await in_thread(work.step)
 
 
 async def rehashed(fd: int, sha256: str, progress: Progress | None, step: Step) -> str:
-    """What is wrong with an open file that should have a hash, or ''. :raises OSError:"""
+    """Verify an open file against `sha256`; return the problem, or ''. :raises OSError:"""
     work = Rehash(fd)
     try:
         while await step(work):
@@ -74,7 +74,7 @@ async def rehashed(fd: int, sha256: str, progress: Progress | None, step: Step) 
 
 
 def note(fd: int, path: Path, mark: Path, stamp: Path, problem: str) -> None:
-    """Mark what was found and stamp when, unless another file is at the path by now."""
+    """Record a verification's result and time, unless the file at `path` has been replaced."""
     try:
         same = os.path.samestat(os.fstat(fd), path.lstat())
     except FileNotFoundError:
@@ -85,9 +85,9 @@ def note(fd: int, path: Path, mark: Path, stamp: Path, problem: str) -> None:
 
 
 def last_verified(layout: Layout) -> dict[str, float]:
-    """When each image was last read whole, or else stored (Unix seconds). Blocking.
+    """Return when each image was last verified, or else stored, in Unix seconds. Blocking.
 
-    :raises OSError: where the directory cannot be listed.
+    :raises OSError: if the directory cannot be listed.
     """
     found: dict[str, float] = {}
     for path in layout.find_images():

@@ -1,6 +1,6 @@
-"""The mover's process: `python -m blixard.images.mover FD`, where FD is its socket to the daemon.
+"""Runs the mover: `python -m blixard.images.mover FD`, where FD is the socket to the daemon.
 
-It ends when the daemon does, however that ends, and not by itself.
+The mover exits only when the daemon shuts down that socket or exits for any reason.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from blixard.sidecar.confinement import confine
 from blixard.sidecar.messages import hear
 
 NICENESS = 5
-"""The daemon and the guests come first: beside them it gets a third of an equal share."""
+"""Gives the mover about a third of the CPU weight of the daemon or a guest."""
 
 
 def main() -> None:
-    """Work for the daemon until it ends."""
-    # The service manager, or a terminal, tells all processes: the daemon says when it is time.
+    """Serve the daemon until the control socket is closed."""
+    # A service manager or terminal signals all processes, but the daemon controls the shutdown.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     os.nice(NICENESS)
@@ -33,7 +33,7 @@ def main() -> None:
         confine(begin.root)
         Worker(control, begin, listening).run()
     sys.stderr.flush()
-    os._exit(0)  # threads that wait for a dead peer are not waited for
+    os._exit(0)  # do not wait for threads that are blocked on a dead peer
 
 
 if __name__ == "__main__":

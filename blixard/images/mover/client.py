@@ -1,4 +1,4 @@
-"""The daemon's end of the mover: what is ordered, and how peers are reached for it."""
+"""Controls the mover from the daemon: tracks fetch orders and arranges connections to peers."""
 
 from __future__ import annotations
 
@@ -22,32 +22,32 @@ from blixard.model.transfer import Transfer
 
 REMEMBERED_SECONDS = 60.0
 DEATHS_MOST = 5
-"""So often the mover may die over an image before anything of it has arrived."""
+"""A transfer fails if the mover dies more than this many times in a row without progress."""
 FIRST_PAUSE_SECONDS = 0.1
 
 _log = structlog.get_logger(__name__)
 
 
 class Observer(Protocol):
-    """Hears what is to be counted."""
+    """Receives events for metrics."""
 
     def moved(self, before: Transfer, after: Transfer) -> None:
-        """A transfer to this node stands otherwise than before."""
+        """Record a change in the progress of a transfer to this node."""
         ...
 
     def lane_refused(self, why: str) -> None:
-        """Somebody was refused a lane: see `lanes.listener.Listener`."""
+        """Count a refused data channel; see `blixard.lanes.listener.Listener` for the reasons."""
         ...
 
 
 class Mover:
-    """Implements images.ports.ImageMover, by a process that is started when it is first needed.
+    """Implements `blixard.images.ports.ImageMover` with a process that is started on first use.
 
-    `keeper` has the process, for what peers ask of it.
+    `keeper` supervises the process and handles requests from peers.
 
-    :param start: starts a process. :raises BlixardError: when there can be none.
-    :param ways: to the daemons of other nodes.
-    :param on_failure: hears of a defect.
+    :param start: starts the process; raises BlixardError if that fails.
+    :param ways: the RPCs to the daemons of other nodes.
+    :param on_failure: receives unexpected exceptions from background tasks.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class Mover:
         self.keeper = Keeper(start, heard=self._heard, died=self._died, on_failure=on_failure)
 
     async def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
-        """As ImageMover.fetch."""
+        """Fetch an image; see `ImageMover.fetch`."""
         known = self._orders.get(order.sha256)
         if known is None or known.ended is not None:
             known = self._orders[order.sha256] = Order(order, self._node, time.time_ns() // 10**6)
@@ -80,7 +80,7 @@ class Mover:
                 yield step
 
     def transfers(self) -> tuple[Transfer, ...]:
-        """As ImageMover.transfers."""
+        """Return the active and recent transfers; see `ImageMover.transfers`."""
         since = time.monotonic() - REMEMBERED_SECONDS
         for sha256, order in tuple(self._orders.items()):
             if order.ended is not None and order.ended_at < since:
@@ -88,7 +88,7 @@ class Mover:
         return tuple(order.transfer for order in self._orders.values())
 
     async def cancel(self, sha256: str) -> None:
-        """As ImageMover.cancel."""
+        """Cancel a transfer; see `ImageMover.cancel`."""
         order = self._orders.get(sha256)
         if order is None or order.ended is not None:
             return
@@ -96,14 +96,14 @@ class Mover:
         if order.mover is None:
             self._end(order, Code.CONFLICT, "it was cancelled")
             return
-        with suppress(ConnectionError):  # `_died` ends it
+        with suppress(ConnectionError):  # `_died` ends the order
             await order.mover.say(m.Cancel(sha256=sha256))
         with suppress(BlixardError):
             async for _ in order.follow():
                 pass
 
     async def close(self) -> None:
-        """End the transfers; what has arrived is kept."""
+        """Stop all transfers, keeping the received data."""
         await self.keeper.close()
         for task in self._tasks:
             task.cancel()
@@ -113,7 +113,7 @@ class Mover:
                 self._end(order, Code.UNAVAILABLE, "the node is stopping")
 
     async def _order(self, order: Order) -> None:
-        """Tell the mover of an order, after a while where that has killed it before."""
+        """Send an order to the mover, with exponential backoff if earlier movers died during it."""
         if order.deaths:
             await asyncio.sleep(FIRST_PAUSE_SECONDS * 4 ** (order.deaths - 1))
         try:
@@ -123,15 +123,15 @@ class Mover:
             return
         if order.ended is None:
             order.mover, order.is_interrupted = process, False
-            with suppress(ConnectionError):  # `_died` comes to know
+            with suppress(ConnectionError):  # `_died` retries the order
                 await process.say(m.Fetch(order=order.order))
 
     async def _begin_anew(self, known: Order, order: FetchOrder) -> None:
-        """Go on with a transfer as a more urgent order has it: givers are told when it begins."""
+        """Restart a transfer at a higher priority, which peers learn only when it starts."""
         known.order = order
         if known.mover is not None:
             known.is_interrupted = True
-            with suppress(ConnectionError):  # `_died` has it go on
+            with suppress(ConnectionError):  # `_died` retries the order
                 await known.mover.say(m.Cancel(sha256=order.sha256))
 
     def _heard(self, process: MoverProcess, message: m.ToDaemon) -> None:
@@ -154,7 +154,7 @@ class Mover:
                 self._observer.lane_refused(why)
 
     def _died(self, process: MoverProcess) -> None:
-        """Have another mover go on with what this one had."""
+        """Retry the unfinished orders of a mover that has died."""
         for order in self._orders.values():
             if order.mover is not process or order.ended is not None:
                 continue
@@ -169,7 +169,7 @@ class Mover:
                 self._begin(self._order(order))
 
     async def _reach(self, process: MoverProcess, asked: m.Dial) -> None:
-        """Answer the mover how it gets to a peer."""
+        """Answer a `Dial` with a data channel offer, or with a socket relayed by the daemons."""
         call, peer, sha256 = asked.call, asked.peer, asked.sha256
         try:
             with suppress(ConnectionError):  # the mover has ended

@@ -1,4 +1,4 @@
-"""Keeps a mover running while there is something to move, and has it let peers in."""
+"""Supervises the mover process and passes image requests from peers to it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.sidecar import keeper
 
 
 class Keeper(keeper.Keeper[m.ToDaemon]):
-    """See `sidecar.keeper.Keeper`."""
+    """The mover's supervisor; see `blixard.sidecar.keeper.Keeper`."""
 
     def __init__(
         self,
@@ -26,9 +26,9 @@ class Keeper(keeper.Keeper[m.ToDaemon]):
         super().__init__(MOVER, start, heard=heard, died=died, on_failure=on_failure)
 
     async def admit(self, peer: Peer, sha256: str) -> tuple[int, bytes]:
-        """The port where a peer may open a lane, and the ticket for it; port 0: there is none.
+        """Return the port and ticket for a peer's data channel. Port 0 means none is accepted.
 
-        :raises BlixardError: when there can be no mover, or it has ended.
+        :raises BlixardError: if the mover cannot be started or has exited.
         """
         process = await self.needed()
         if not process.port:
@@ -41,7 +41,7 @@ class Keeper(keeper.Keeper[m.ToDaemon]):
     async def serve(
         self, peer: str, sha256: str, carrier: Carrier, connection: socket.socket
     ) -> None:
-        """Give an image to a peer over a connection, of which the mover gets a copy.
+        """Serve an image to a peer over `connection`. The mover gets a duplicate of the socket.
 
         :raises BlixardError: as `admit`.
         """

@@ -1,4 +1,4 @@
-"""What the daemon and its mover say to each other: a message each packet of a Unix socket."""
+"""Defines the control messages between the daemon and the mover."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from blixard.sidecar.messages import Answer, Idle, Message
 
 
 class Begin(Message, frozen=True):
-    """Comes first, with the socket that lanes are accepted on, if there is one.
+    """The first message. The listening socket for data channels, if any, is attached.
 
-    :param idle_seconds: after so long with nothing to do, it says so.
+    :param idle_seconds: the mover sends `Idle` after this long without work.
     """
 
     node: str
@@ -25,19 +25,19 @@ class Begin(Message, frozen=True):
 
 
 class Present(Message, frozen=True):
-    """Show another certificate on new lanes."""
+    """Present a different certificate on new data channels."""
 
     credentials: Credentials
 
 
 class Fetch(Message, frozen=True):
-    """Bring an image here; answered by `Moved`, and `Fetched` at the end."""
+    """Fetch an image; answered by `Moved` updates and a final `Fetched`."""
 
     order: FetchOrder
 
 
 class Cancel(Message, frozen=True):
-    """End the transfer of an image."""
+    """Cancel the transfer of an image."""
 
     sha256: str
 
@@ -51,7 +51,7 @@ class Issue(Message, frozen=True):
 
 
 class Serve(Message, frozen=True):
-    """Give an image to a peer over the socket that comes along."""
+    """Serve an image to a peer over the attached socket."""
 
     peer: str
     sha256: str
@@ -59,36 +59,36 @@ class Serve(Message, frozen=True):
 
 
 class Forget(Message, frozen=True):
-    """A node was removed from the cluster: end its links."""
+    """Close the links of a node that was removed from the cluster."""
 
     peer: str
 
 
 class Lane(Message, frozen=True):
-    """The answer to `Dial`: the peer takes a lane."""
+    """An answer to `Dial`: the peer accepts a direct data channel."""
 
     call: int
     offer: Offer
 
 
 class Carried(Message, frozen=True):
-    """The answer to `Dial`: what goes over the socket that comes along reaches the peer."""
+    """An answer to `Dial`: the daemons relay the attached socket to the peer."""
 
     call: int
     carrier: Carrier
 
 
 class NoAnswer(Message, frozen=True):
-    """The answer to `Dial`: the peer cannot be reached, or refuses."""
+    """An answer to `Dial`: the peer is unreachable or refuses."""
 
     call: int
     why: str
 
 
 class Dial(Message, frozen=True):
-    """Ask a peer for an image.
+    """Asks the daemon for a connection to a peer, to fetch an image.
 
-    `no_way` says why no lane can be opened to it, where that was tried; it is to be carried then.
+    A non-empty `no_way` is the reason why a direct data channel failed, and requests a relay.
     """
 
     call: int
@@ -104,13 +104,13 @@ class Issued(Answer, frozen=True):
 
 
 class Moved(Message, frozen=True):
-    """How a transfer stands."""
+    """Reports the progress of a transfer."""
 
     transfer: Transfer
 
 
 class Fetched(Message, frozen=True):
-    """A transfer has ended: the image is here, or there is a `code` and why."""
+    """Reports the end of a transfer. `code` is None on success."""
 
     sha256: str
     code: Code | None = None
@@ -118,13 +118,13 @@ class Fetched(Message, frozen=True):
     field: str = ""
 
     def check(self) -> None:
-        """:raises BlixardError: why the image is not here."""
+        """Raise the transfer's BlixardError if the transfer failed."""
         if self.code is not None:
             raise BlixardError(self.code, self.message, field=self.field)
 
 
 class Refused(Message, frozen=True):
-    """Somebody was refused a lane."""
+    """Reports that an incoming data channel was refused."""
 
     why: str
 

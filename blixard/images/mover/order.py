@@ -1,4 +1,4 @@
-"""One image on its way to this node, and who follows it."""
+"""Tracks one image transfer in the daemon and notifies the callers that follow it."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ _ENDINGS = {None: TransferPhase.DONE, Code.CONFLICT: TransferPhase.CANCELLED}
 
 
 class Order:
-    """What was ordered, and how it stands. `ended` is set at the end.
+    """The state of one fetch order. `ended` is set when the transfer has finished or failed.
 
-    `mover` is the process that was told of it last. It was told to end the transfer where that
-    `is_cancelled`, and where it `is_interrupted`, to begin anew as `order` says by now. `deaths`
-    counts how many processes have ended in a row over it before anything more had arrived.
+    `mover` is the process that last received the order. `is_cancelled` means that the transfer is
+    being stopped for good. `is_interrupted` means that it is being stopped to restart with an
+    updated `order`. `deaths` counts the consecutive mover exits without any progress.
 
     :param now_ms: Unix time in milliseconds.
     """
@@ -45,17 +45,17 @@ class Order:
         self._steps = Watermark()
 
     def moved(self, transfer: Transfer) -> None:
-        """It stands otherwise now."""
+        """Record new progress and notify the followers."""
         if self.is_interrupted and transfer.phase is TransferPhase.CANCELLED:
-            return  # it goes on at once
+            return  # the transfer restarts immediately
         if transfer.done_bytes > self.transfer.done_bytes:
             self.deaths = 0
-        # A mover that took over has begun later.
+        # Keep the original start time, also when another mover has taken over.
         self.transfer = replace(transfer, started_at_ms=self.transfer.started_at_ms)
         self._steps.advance(self._steps.value + 1)
 
     def goes_on_after(self, ended: Fetched) -> bool:
-        """Whether a transfer that has ended did so to begin anew; it waits for a process then."""
+        """Return whether the transfer stopped only to restart. If so, clear `mover`."""
         goes_on = self.is_interrupted and ended.code is Code.CONFLICT
         self.is_interrupted = False
         if goes_on:
@@ -63,7 +63,7 @@ class Order:
         return goes_on
 
     def end(self, ended: Fetched) -> None:
-        """The image is here, or will not be."""
+        """Record the final result of the transfer."""
         self.ended = ended
         self.ended_at = time.monotonic()
         phase = _ENDINGS.get(ended.code, TransferPhase.FAILED)
@@ -79,9 +79,9 @@ class Order:
         self._steps.close()
 
     async def follow(self) -> AsyncGenerator[Transfer, None]:
-        """How it stands, each time that changed, to the end.
+        """Yield the progress after each change, until the transfer ends.
 
-        :raises BlixardError: why the image will not be here.
+        :raises BlixardError: if the transfer failed or was cancelled.
         """
         async for _ in self._steps.watch():
             yield self.transfer

@@ -1,4 +1,4 @@
-"""What the daemon's end of the mover needs of the rest of the daemon."""
+"""Defines the interface through which the mover's client contacts other nodes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.model.transfer import Carrier
 
 
 class Offer(Value, frozen=True):
-    """Where a peer takes a lane, and what opens it."""
+    """The address and ticket with which to open a data channel to a peer."""
 
     peer: Peer
     host: str
@@ -20,17 +20,17 @@ class Offer(Value, frozen=True):
 
 
 class Ways(Protocol):
-    """How the daemons of the cluster's nodes talk about images."""
+    """The RPCs between daemons that set up an image transfer."""
 
     async def ask(self, peer: str, sha256: str) -> Offer | None:
-        """Ask a node for a lane; None: it takes none.
+        """Request a data channel from a node; return None if the node accepts none.
 
-        :raises BlixardError: when it cannot be reached, or refuses.
+        :raises BlixardError: if the node is unreachable or refuses.
         """
         ...
 
     async def carry(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """A socket that leads to a node's mover, through both daemons; the caller closes it.
+        """Return a socket that both daemons relay to a node's mover. The caller closes the socket.
 
         :raises BlixardError: as `ask`.
         """

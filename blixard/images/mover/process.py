@@ -1,4 +1,4 @@
-"""The mover as the daemon has it: a sidecar."""
+"""Defines the mover as a kind of sidecar."""
 
 from __future__ import annotations
 
@@ -13,5 +13,5 @@ MoverProcess = Sidecar[m.ToDaemon]
 
 
 async def start(begin: m.Begin, listening: socket.socket | None) -> MoverProcess:
-    """Start a mover; see `sidecar.process.start`."""
+    """Start a mover; see `blixard.sidecar.process.start`."""
     return await process.start(MOVER, begin, listening)

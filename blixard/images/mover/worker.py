@@ -1,4 +1,4 @@
-"""The mover itself: does what its daemon says, transfers and links in threads of their own."""
+"""Runs the main loop of the mover process. Each transfer and each link has its own thread."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ from blixard.model.errors import BlixardError, Code
 from blixard.sidecar.messages import Idle, encode, hear
 
 ENDING_SECONDS = 30.0
-"""What the transfers may take to leave behind in order what arrived."""
+"""How long transfers may take to save their state during shutdown."""
 NO_WAY_SECONDS = 60.0
-"""For so long after a lane could not be opened to a peer, the daemon carries the next ones."""
+"""After a direct data channel to a peer fails, the daemon relays new connections for this long."""
 
 _Answer = tuple[m.Lane | m.Carried | m.NoAnswer, list[int]]
 
 
 class Worker:
-    """One mover. `run` returns when the daemon has ended, or lets go of it.
+    """Executes the daemon's commands in the mover process.
 
     :param control: the socket to the daemon.
-    :param begin: what it said first.
-    :param listening: what lanes are accepted on; None: there are none to this node.
+    :param begin: the daemon's first message.
+    :param listening: the listening socket for data channels, or None if this node accepts none.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class Worker:
             self._listener.start()
 
     def run(self) -> None:
-        """Do what the daemon says, until it ends."""
+        """Handle commands until the daemon exits or shuts down the control socket."""
         while True:
             if not select.select([self._control], [], [], self._idle_seconds)[0]:
                 if not self._busy:
@@ -86,7 +86,7 @@ class Worker:
             self._changed.wait_for(lambda: not self._busy, ENDING_SECONDS)
 
     def _say(self, message: m.ToDaemon) -> None:
-        with suppress(OSError):  # the daemon has ended: `run` sees it too
+        with suppress(OSError):  # the daemon has exited, which `run` detects too
             self._control.send(encode(message))
 
     def _take(self, message: m.ToMover, files: list[int]) -> None:
@@ -104,8 +104,8 @@ class Worker:
             case m.Lane() | m.Carried() | m.NoAnswer():
                 self._answers.pop(message.call).put((message, files))
             case m.Forget(peer=peer):
-                for link in [one for one in self._known() if one.peer == peer]:
-                    _in_thread("forget", link.close)  # which may wait for the peer
+                for link in [known for known in self._known() if known.peer == peer]:
+                    _in_thread("forget", link.close)  # closing may block on the peer
             case m.Present():
                 self._contexts = Contexts(message.credentials)
                 if self._listener is not None:
@@ -124,7 +124,7 @@ class Worker:
                     sha256=sha256, code=error.code, message=error.message, field=error.field
                 )
             except Exception as error:
-                traceback.print_exc()  # the daemon's log has it
+                traceback.print_exc()  # stderr goes to the daemon's log
                 ended = m.Fetched(
                     sha256=sha256, code=Code.INTERNAL, message=f"the transfer failed: {error!r}"
                 )
@@ -136,7 +136,7 @@ class Worker:
             self._swarm.serve(link, sha256)
 
     def _dial(self, peer: str, sha256: str) -> SocketLink:
-        """As `swarm.fetching.Dial`: over a lane, or over what the daemon carries."""
+        """Connect directly or by relay. Implements `blixard.images.swarm.fetching.Dial`."""
         until, no_way = self._no_way.get(peer, (0.0, ""))
         answer, files = self._ask(peer, sha256, no_way if time.monotonic() < until else "")
         if isinstance(answer, m.Lane):
@@ -158,7 +158,7 @@ class Worker:
         return self._keep(SocketLink(socket.socket(fileno=files[0]), peer, answer.carrier))
 
     def _ask(self, peer: str, sha256: str, no_way: str) -> _Answer:
-        """Have the daemon talk to a peer's; it answers in any case."""
+        """Ask the daemon for a connection to a peer. The daemon always answers."""
         call, answer = next(self._numbers), SimpleQueue[_Answer]()
         self._answers[call] = answer
         self._say(m.Dial(call=call, peer=peer, sha256=sha256, no_way=no_way))
@@ -186,9 +186,9 @@ class Worker:
 
 
 def alone(root: str) -> int:
-    """Wait until no other mover works on a store, which one of a killed daemon's may for a moment.
+    """Lock a store against other movers. The mover of a killed daemon may briefly still be running.
 
-    Returns a descriptor that keeps others out while it is open.
+    Return a descriptor that holds the lock until it is closed.
     """
     directory = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     fcntl.flock(directory, fcntl.LOCK_EX)

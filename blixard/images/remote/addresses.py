@@ -1,8 +1,8 @@
-"""Which addresses an import may connect to: public ones, and those an administrator allows.
+"""Restricts imports to public addresses and the networks that an administrator allows. No I/O.
 
-A daemon that fetches any URL for its callers would be their way into the networks it stands in:
-its own loopback services, the cloud's metadata service, the storage network. So the address is
-judged, never the name, and in every spelling that leads to it. Pure.
+A daemon that fetched any URL would give its callers access to its own networks (server-side request
+forgery): loopback services, the cloud's metadata service, the storage network. The check therefore
+applies to the resolved address, never the host name, and covers every notation of an address.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from ipaddress import (
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
 
-# RFC 4291, 2.4 and the IANA registry: of the global unicast space only 2000::/3 is handed out.
+# RFC 4291, 2.4 and the IANA registry: of the global unicast space, only 2000::/3 is allocated.
 # The rest that Python calls global is site-local, IPv4-compatible, local NAT64 or unassigned.
 _GLOBAL_UNICAST = IPv6Network("2000::/3")
 _NAT64 = IPv6Network("64:ff9b::/96")  # RFC 6052, 2.1: the IPv4 address is the last 32 bits
-# Special-purpose blocks (IANA registries of RFC 6890) that Python's versions judge differently, and
-# the deprecated relays of 6to4 (RFC 7526). The few global addresses in them serve no files.
+# Special-purpose blocks (IANA registries of RFC 6890) that Python versions classify differently,
+# and the deprecated 6to4 relays (RFC 7526). The few global addresses in them serve no files.
 _SPECIAL: tuple[Network, ...] = (
     IPv4Network("192.0.0.0/24"),
     IPv4Network("192.88.99.0/24"),
@@ -36,17 +36,17 @@ _SPECIAL: tuple[Network, ...] = (
 
 
 def parse_networks(texts: Iterable[str]) -> tuple[Network, ...]:
-    """Networks from texts such as ``10.0.0.0/8`` or ``fd00::1``.
+    """Parse networks such as ``10.0.0.0/8`` or ``fd00::1``.
 
-    :raises ValueError: for one that is no network, or that has host bits set.
+    :raises ValueError: if a text is not a network or has host bits set.
     """
     return tuple(ip_network(text) for text in texts)
 
 
 def is_permitted(address: str, allowed: tuple[Network, ...] = ()) -> bool:
-    """Whether a connection may go to an IP address, as ``getaddrinfo`` spells it.
+    """Return whether an import may connect to an IP address, as returned by ``getaddrinfo``.
 
-    An IPv6 address that stands for an IPv4 one (mapped, NAT64) is judged as that one.
+    For an IPv4-mapped or NAT64 address, the embedded IPv4 address is checked.
     """
     return _is_permitted(ip_address(address), allowed)
 

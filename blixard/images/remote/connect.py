@@ -1,4 +1,4 @@
-"""One HTTP request to an address that was judged first, and nowhere else."""
+"""Makes a single HTTP request, connecting only to addresses that were checked beforehand."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Connector:
-    """Makes requests.
+    """Makes HTTP requests to permitted addresses.
 
-    :param allowed: networks to connect to beside the public ones.
-    :param connect_seconds: how long a connection and a handshake may take.
-    :param idle_seconds: how long the server may send nothing.
-    :param tls: what certificates are checked against; True for the system's authorities.
+    :param allowed: the networks permitted in addition to public addresses.
+    :param connect_seconds: the timeout for connecting and for the handshake.
+    :param idle_seconds: the timeout for a server that sends nothing.
+    :param tls: the context that verifies certificates, or True to use the system's CAs.
     """
 
     def __init__(
@@ -50,15 +50,14 @@ class Connector:
     async def get(
         self, url: URL, headers: Mapping[str, str]
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """The reply to a GET, its body unread; closes the connection in the end.
+        """Send a GET and yield the response with its body unread. The connection is closed on exit.
 
-        Nothing is shared between requests: no cookie, no cached name, no connection; and no
-        proxy or password comes from the environment.
+        Requests share no cookies, DNS cache or connections. Proxy settings and credentials in the
+        environment are ignored.
 
-        :raises Interrupted: from the block too, where the connection breaks.
-        :raises BlixardError: PERMISSION_DENIED for an address that may not be connected to;
-            FAILED_PRECONDITION for a host that does not exist, or whose certificate is not
-            accepted.
+        :raises Interrupted: if the connection breaks, also while the body is being read.
+        :raises BlixardError: PERMISSION_DENIED for a forbidden address; FAILED_PRECONDITION if the
+            host does not exist or its certificate is not accepted.
         """
         pinned = _Pinned(await self._addresses(url))
         connector = aiohttp.TCPConnector(
@@ -88,7 +87,7 @@ class Connector:
                 f"{error.certificate_error}",
                 field="url",
             ) from error
-        except aiohttp.InvalidURL as error:  # a number that getaddrinfo would take for an address
+        except aiohttp.InvalidURL as error:  # a numeric host that getaddrinfo accepts as an address
             raise BlixardError(
                 Code.INVALID_ARGUMENT, f"{shown(url.origin())} names no host", field="url"
             ) from error
@@ -110,7 +109,7 @@ class Connector:
 
 
 class _Pinned(AbstractResolver):
-    """Answers with the addresses that were judged, whatever the name means by now."""
+    """A resolver that returns only the checked addresses, which prevents DNS rebinding."""
 
     def __init__(self, addresses: list[str]) -> None:
         self._addresses = addresses
@@ -131,11 +130,11 @@ class _Pinned(AbstractResolver):
         ]
 
     async def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because the resolver holds no resources."""
 
 
 def _described(error: Exception) -> str:
-    """What broke, without the peer's words: an exception's text can quote what it sent."""
+    """Describe a failure without the exception's text, which may quote what the server sent."""
     if isinstance(error, aiohttp.ClientConnectorSSLError):
         return "no connection: TLS is refused"
     if isinstance(error, aiohttp.ClientConnectorError):

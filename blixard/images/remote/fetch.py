@@ -1,4 +1,4 @@
-"""A disk image from a web or SFTP server into the store, over as many connections as it takes."""
+"""Downloads an image from a web or SFTP server into the store, resuming after interruptions."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ _log = structlog.get_logger(__name__)
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """What one import may take, in seconds where nothing else is said.
+    """The timeouts and retry limits of one import.
 
-    :param total_seconds: for everything, pauses included.
-    :param failures: how often in a row an attempt may fail without having brought a byte.
-    :param restarts: how often it may begin anew because the content is another.
-    :param first_pause_seconds: doubles with every failure in a row.
+    :param total_seconds: the limit for the entire download, including pauses.
+    :param failures: the allowed number of consecutive attempts that receive no data.
+    :param restarts: the allowed number of restarts from the beginning because the content changed.
+    :param first_pause_seconds: the first retry delay, which doubles with each consecutive failure.
     """
 
     connect_seconds: float = 20.0
@@ -53,7 +53,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Fetcher:
-    """Imports into one store; `concurrency` at a time, the others wait for their turn."""
+    """Downloads images into one store, at most `concurrency` at a time. Further imports wait."""
 
     def __init__(
         self,
@@ -94,15 +94,14 @@ class Fetcher:
         published: Published | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> StoredImage:
-        """Take in what a URL leads to; on failure nothing of it stays, unless `published` asks.
+        """Import the file at a URL. On failure, the data is deleted unless `published` keeps it.
 
-        :param expected_sha256: the content's hash, or ``""`` to take any content.
-        :param published: as for `ImageStore.begin`; what is kept under its key is gone on with.
-        :param headers: go to the URL's own origin, and to no other that it redirects to.
-        :raises BlixardError: as `ImageStore.begin` and `Upload.commit` do. Field ``url``:
-            INVALID_ARGUMENT; PERMISSION_DENIED for an address that may not be connected to;
-            NOT_FOUND; FAILED_PRECONDITION where the server does not give the whole file;
-            DEADLINE_EXCEEDED.
+        :param expected_sha256: the content's hash, or ``""`` to accept any content.
+        :param published: as for `ImageStore.begin`. A download saved under its key is resumed.
+        :param headers: sent only to the URL's own origin, never to other origins after a redirect.
+        :raises BlixardError: as `ImageStore.begin` and `Upload.commit` do. With field ``url``:
+            INVALID_ARGUMENT; PERMISSION_DENIED for a forbidden address; NOT_FOUND;
+            FAILED_PRECONDITION if the server does not deliver the complete file; DEADLINE_EXCEEDED.
         """
         start = parse_url(url)
         async with self._turns:
@@ -115,7 +114,7 @@ class Fetcher:
                 await transfer.interrupt()
 
     async def read(self, url: str, headers: Mapping[str, str], *, max_bytes: int) -> bytes:
-        """A small file, at one attempt. :raises BlixardError: field ``url``, as `fetch`."""
+        """Download a small file without retries. :raises BlixardError: as `fetch` does."""
         start, data = parse_url(url), b""
         try:
             async with (
@@ -147,7 +146,7 @@ class Fetcher:
             ) from error
 
     async def _receive(self, start: URL, headers: Mapping[str, str], transfer: _Transfer) -> None:
-        """All bytes, over several connections where one breaks."""
+        """Receive the complete file, reconnecting when a connection breaks."""
         failures = restarts = 0
         while True:
             before = transfer.position.offset
@@ -162,7 +161,7 @@ class Fetcher:
             if problem.restart:
                 restarts += 1
                 await transfer.restart()
-            # A server that hands out one byte a connection is bounded by total_seconds alone.
+            # Only total_seconds limits a server that sends one byte per connection.
             failures = 0 if transfer.position.offset > before else failures + 1
             if failures > self._limits.failures or restarts > self._limits.restarts:
                 raise BlixardError(
@@ -185,7 +184,7 @@ class Fetcher:
     async def _reply(
         self, start: URL, headers: Mapping[str, str], position: Position
     ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Again]]:
-        """The reply that is no redirect: each hop is judged and connected to by itself."""
+        """Follow redirects and yield the final response. Each hop's address is checked."""
         url = start
         if url.scheme == "sftp":
             async with self._sftp.read(url, position) as found:
@@ -214,11 +213,11 @@ class Fetcher:
         pause = min(
             limits.first_pause_seconds * 2.0 ** max(0, failures - 1), limits.longest_pause_seconds
         )
-        return pause * random.uniform(0.5, 1.0)  # noqa: S311 - spreads load, protects nothing
+        return pause * random.uniform(0.5, 1.0)  # noqa: S311 - jitter, not used for security
 
 
 class _Transfer:
-    """What has arrived so far, and the upload that it went into."""
+    """The position of a download and the upload that receives its bytes."""
 
     def __init__(
         self,
@@ -238,7 +237,7 @@ class _Transfer:
         self.position = Position(verified=bool(sha256 or (published and published.sha512)))
 
     async def look_for_beginning(self) -> None:
-        """Stand where an earlier import was interrupted, if one was."""
+        """Set the position to the end of an interrupted import's saved prefix, if there is one."""
         if self._published is None or not self._published.keep_as:
             return
         self._kept = kept = await self._store.kept(self._published.keep_as)
@@ -248,9 +247,9 @@ class _Transfer:
             )
 
     async def take(self, position: Position, body: AsyncIterator[bytes]) -> None:
-        """Take in a reply's body, which begins at ``position``, to its end.
+        """Write a response body, which starts at ``position``, to the upload.
 
-        :raises Interrupted: where it ends before the content does.
+        :raises Interrupted: if the body ends before the announced length.
         """
         if position.offset == 0:
             await self.restart()
@@ -270,7 +269,7 @@ class _Transfer:
         published = self._published
         if published is not None:
             published = replace(published, kept=self._kept, etag=position.etag)
-            if not position.etag and not position.verified:  # nothing could tell the rest
+            if not position.etag and not position.verified:  # a resume could not be validated
                 published = replace(published, keep_as="")
         try:
             return await self._store.begin(
@@ -285,19 +284,19 @@ class _Transfer:
             raise
 
     async def restart(self) -> None:
-        """Forget what has arrived."""
+        """Discard the received data."""
         if self._upload is not None:
             await self._upload.abort()
         self._upload = self._kept = None
         self.position = Position(verified=self.position.verified)
 
     async def commit(self) -> StoredImage:
-        """Check what arrived and make it durable. :raises BlixardError: see `Upload.commit`."""
+        """Validate and store the image. :raises BlixardError: see `Upload.commit`."""
         assert self._upload is not None
         return await self._upload.commit()
 
     async def interrupt(self) -> None:
-        """End it, if it is not committed: see `Upload.interrupt`."""
+        """End the upload unless it is committed; see `Upload.interrupt`."""
         if self._upload is not None:
             await self._upload.interrupt()
 

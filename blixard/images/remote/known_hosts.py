@@ -1,4 +1,4 @@
-"""OpenSSH's list of host keys: which keys a host may show. Pure.
+"""Parses OpenSSH's known_hosts format to find the accepted keys of a host. No I/O.
 
 Source: sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT".
 """
@@ -16,16 +16,16 @@ from fnmatch import fnmatchcase
 import msgspec
 
 SSH_PORT = 22
-# RFC 8332: an RSA host key signs with SHA-2 under names of its own.
+# RFC 8332: RSA signatures with SHA-2 have their own algorithm names.
 _ALGORITHMS = {"ssh-rsa": ("rsa-sha2-512", "rsa-sha2-256")}
 _HASHED = re.compile(r"\|1\|([A-Za-z0-9+/=]+)\|([A-Za-z0-9+/=]+)")
 
 
 class KnownKeys(msgspec.Struct, frozen=True, kw_only=True):
-    """The keys of one host, as the bytes that SSH sends.
+    """The keys of one host, in SSH wire format.
 
-    :param accepted: key types, such as ``ssh-ed25519``, and the keys of each.
-    :param revoked: keys that no host may show any more.
+    :param accepted: the accepted keys by key type, such as ``ssh-ed25519``.
+    :param revoked: the keys that are marked as revoked.
     """
 
     accepted: dict[str, frozenset[bytes]]
@@ -33,13 +33,12 @@ class KnownKeys(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def spelled(host: str, port: int) -> str:
-    """How the list spells a host that is reached at a port."""
+    """Return the known_hosts notation of a host and port."""
     return host if port == SSH_PORT else f"[{host}]:{port}"
 
 
 def known_keys(text: str, host: str, port: int) -> KnownKeys:
-    """What a list says of a host. Lines that say nothing understandable, or name certificate
-    authorities, accept nothing."""
+    """Return a host's keys from known_hosts text, ignoring malformed and CA lines."""
     name = spelled(host.lower(), port)
     accepted: dict[str, frozenset[bytes]] = {}
     revoked: set[bytes] = set()
@@ -55,19 +54,19 @@ def known_keys(text: str, host: str, port: int) -> KnownKeys:
 
 
 def usable(types: Sequence[str], known: KnownKeys) -> tuple[str, ...]:
-    """Of the host key algorithms that a client knows, those for which a key is known."""
+    """Filter a client's host key algorithms down to those for which a key is known."""
     wanted = {name for type_ in known.accepted for name in _ALGORITHMS.get(type_, (type_,))}
     return tuple(name for name in types if name in wanted)
 
 
 def fingerprint(key: bytes) -> str:
-    """A key's fingerprint as OpenSSH shows it."""
+    """Return a key's fingerprint in OpenSSH's format."""
     digest = base64.b64encode(hashlib.sha256(key).digest()).decode().rstrip("=")
     return f"SHA256:{digest}"
 
 
 def _fields(line: str) -> tuple[str, str, str, bytes]:
-    """Marker, host names, key type and key of a line; the key empty where it has none."""
+    """Return a line's marker, host names, key type and key. The key is empty if it is missing."""
     words = line.split()
     marker = words.pop(0) if words and words[0].startswith("@") else ""
     if len(words) < 3 or words[0].startswith("#"):
@@ -79,7 +78,7 @@ def _fields(line: str) -> tuple[str, str, str, bytes]:
 
 
 def _names(patterns: str, name: str) -> bool:
-    """Whether a line's list of names is about a host: any of them, and none with a ``!``."""
+    """Return whether `name` matches any of a line's patterns and no negated (``!``) pattern."""
     found = False
     for pattern in patterns.split(","):
         if match := _HASHED.fullmatch(pattern):
@@ -93,7 +92,7 @@ def _names(patterns: str, name: str) -> bool:
 
 
 def _glob(pattern: str) -> str:
-    """For fnmatch: brackets, which stand around a host with a port, mean themselves."""
+    """Convert a host pattern for fnmatch, escaping the brackets in ``[host]:port``."""
     return pattern.lower().replace("[", "[[]")
 
 
@@ -102,5 +101,5 @@ def _is_hash_of(name: str, salt: str, hashed: str) -> bool:
         key, wanted = base64.b64decode(salt), base64.b64decode(hashed)
     except binascii.Error:
         return False
-    # The list's own format; the name is no secret worth more.
+    # The file format prescribes SHA-1, which is sufficient for hiding a host name.
     return hmac.compare_digest(hmac.new(key, name.encode(), "sha1").digest(), wanted)

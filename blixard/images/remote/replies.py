@@ -1,4 +1,4 @@
-"""What the head of an HTTP reply means for a transfer that may have begun before. Pure.
+"""Interprets the status and headers of an HTTP response for a resumable download. No I/O.
 
 RFC 9110: conditional ranges in 13.1.5 (If-Range), 14.2 (Range) and 14.4 (Content-Range).
 """
@@ -20,12 +20,12 @@ _STRONG_ETAG = re.compile(r'"[!#-~]{0,512}"')
 
 
 class Position(msgspec.Struct, frozen=True, kw_only=True):
-    """How far a transfer is.
+    """The progress of a download.
 
-    :param offset: bytes that have arrived.
-    :param total: bytes in all, or None where no reply told.
-    :param etag: the strong entity tag of the content they belong to, or ''.
-    :param verified: whether the content's hash is known, so that a wrong tail cannot pass.
+    :param offset: the number of bytes received.
+    :param total: the total length, or None if no response has stated it.
+    :param etag: the strong entity tag of the received content, or ''.
+    :param verified: whether the content's hash is known, so that a wrong remainder is detected.
     """
 
     offset: int = 0
@@ -35,11 +35,11 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def resumable(self) -> bool:
-        """Whether the rest alone can be asked for, and be known to be the rest of the same."""
+        """Whether the remainder can be requested and validated as part of the same content."""
         return self.offset > 0 and (bool(self.etag) or self.verified)
 
     def request_headers(self) -> dict[str, str]:
-        """The headers that ask for the rest, or for everything."""
+        """Return the headers that request the remainder if `resumable`, or else the entire file."""
         headers = {"Accept-Encoding": "identity"}
         if self.resumable:
             headers["Range"] = f"bytes={self.offset}-"
@@ -61,9 +61,9 @@ class Moved(msgspec.Struct, frozen=True):
 
 
 class Again(msgspec.Struct, frozen=True, kw_only=True):
-    """Ask again after a while.
+    """The request should be retried after a pause.
 
-    :param restart: what has arrived is of no use, because the content is another now.
+    :param restart: the received data must be discarded, because the content has changed.
     """
 
     reason: str
@@ -71,12 +71,12 @@ class Again(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def judge(status: int, headers: Mapping[str, str], at: Position) -> Body | Moved | Again:
-    """What to do with a reply to a request made with ``at.request_headers()``.
+    """Classify the response to a request made with ``at.request_headers()``.
 
-    :param headers: matched without regard to case.
-    :raises BlixardError: NOT_FOUND, or FAILED_PRECONDITION where asking again is of no use; both
-        with field ``url``. INVALID_ARGUMENT, field ``sha256``, where only a known hash could
-        tell whether the body is whole.
+    :param headers: a case-insensitive mapping.
+    :raises BlixardError: NOT_FOUND, or FAILED_PRECONDITION if a retry cannot help, both with field
+        ``url``. INVALID_ARGUMENT, field ``sha256``, if neither the length nor a hash is known, so
+        that truncation could not be detected.
     """
     if status in _REDIRECTS and headers.get("Location"):
         return Moved(headers["Location"])
@@ -131,7 +131,7 @@ def _partial(headers: Mapping[str, str], at: Position) -> Body | Again:
 
 def _number(headers: Mapping[str, str]) -> int | None:
     text = headers.get("Content-Length")
-    if text is None or "Transfer-Encoding" in headers:  # RFC 9112, 6.3: the latter rules
+    if text is None or "Transfer-Encoding" in headers:  # RFC 9112, 6.3: it overrides the length
         return None
     if not _LENGTH.fullmatch(text):
         raise _refused("the server tells a length that is no number")
@@ -139,7 +139,7 @@ def _number(headers: Mapping[str, str]) -> int | None:
 
 
 def _etag(headers: Mapping[str, str]) -> str:
-    """The entity tag if it is strong: a weak one promises no equal bytes (RFC 9110, 8.8.1)."""
+    """Return a strong ETag, or ''. A weak one does not guarantee equal bytes (RFC 9110, 8.8.1)."""
     etag = headers.get("ETag", "")
     return etag if _STRONG_ETAG.fullmatch(etag) else ""
 

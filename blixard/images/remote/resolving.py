@@ -1,4 +1,4 @@
-"""From a host's name to the addresses that an import may connect to."""
+"""Resolves a host name to the addresses that an import may connect to."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from blixard.model.errors import BlixardError, Code
 _log = structlog.get_logger(__name__)
 
 Resolve = Callable[[str, int], Awaitable[list[str]]]
-"""Gives the IP addresses of a host name and a port. :raises OSError: where it has none."""
+"""Returns the IP addresses for a host name and port. :raises OSError: if the lookup fails."""
 
 
 class Interrupted(Exception):
-    """The transfer broke in a way that another attempt may not; the text says how.
+    """A download failed for a reason that a retry may overcome. The message gives the reason.
 
-    :param restart: what has arrived is of no use, because the content is another now.
+    :param restart: the received data must be discarded, because the content has changed.
     """
 
     def __init__(self, reason: str, *, restart: bool = False) -> None:
@@ -29,7 +29,7 @@ class Interrupted(Exception):
 
 
 async def resolve_with_system(host: str, port: int) -> list[str]:
-    """The addresses that getaddrinfo(3) gives."""
+    """Return the addresses from getaddrinfo(3), without duplicates."""
     loop = asyncio.get_running_loop()
     found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     return list(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in found))
@@ -38,12 +38,12 @@ async def resolve_with_system(host: str, port: int) -> list[str]:
 async def permitted_addresses(
     host: str, port: int, *, allowed: tuple[Network, ...], resolve: Resolve, seconds: float
 ) -> list[str]:
-    """The addresses of a host that may be connected to, and never none.
+    """Return the permitted addresses of a host. The list is never empty.
 
-    :param allowed: networks beside the public ones.
-    :param seconds: how long the look-up may take.
-    :raises Interrupted: where the look-up fails for now.
-    :raises BlixardError: PERMISSION_DENIED where no address may be connected to;
+    :param allowed: the networks permitted in addition to public addresses.
+    :param seconds: the timeout for the lookup.
+    :raises Interrupted: if the lookup fails temporarily.
+    :raises BlixardError: PERMISSION_DENIED if none of the addresses is permitted;
         FAILED_PRECONDITION for a host that does not exist.
     """
     try:
@@ -61,7 +61,7 @@ async def permitted_addresses(
         raise Interrupted(f"{host} cannot be looked up") from error
     good = [address for address in found if is_permitted(address, allowed)]
     if not good:
-        # The log names the addresses; the caller is told none, or could map the networks.
+        # Only log the addresses. Returning them would let the caller map internal networks.
         _log.warning("an import from this host is refused", host=host, addresses=found)
         raise BlixardError(
             Code.PERMISSION_DENIED,

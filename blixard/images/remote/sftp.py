@@ -1,7 +1,7 @@
-"""The part of SFTP that reads a file: packets, and many reads at a time. Pure.
+"""Implements the subset of SFTP needed to read a file: packets and pipelined reads. No I/O.
 
-Source: draft-ietf-secsh-filexfer-02 (version 3, which OpenSSH speaks). What a peer sends is bounded
-here: paramiko's own SFTP client takes packets of any length, and loses short reads among its many.
+Source: draft-ietf-secsh-filexfer-02 (version 3, as used by OpenSSH). paramiko's own SFTP client is
+not used, because it accepts packets of any length and loses short reads when pipelining.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ OK, EOF, NO_SUCH_FILE, FORBIDDEN = 0, 1, 2, 3
 OPEN_TO_READ = 1
 
 READ_BYTES = 32 << 10
-"""What one request asks for: the most that every server gives (section 3)."""
+"""The size of one read request: the largest that every server supports (section 3)."""
 
 AHEAD = 64
-"""Requests under way at a time: 2 MiB, enough for 160 Mbit/s over 100 ms."""
+"""The number of outstanding reads: 2 MiB, enough for 160 Mbit/s at a round trip of 100 ms."""
 
 PACKET_BYTES_MAX = 256 << 10
 _ATTR_SIZE, _ATTR_OWNER, _ATTR_MODE, _ATTR_TIMES = 1, 2, 4, 8
 
 
 class ProtocolError(Exception):
-    """The peer broke the protocol; the text says how, in our words alone."""
+    """The server violated the protocol. The message never quotes the server."""
 
 
 @dataclass(frozen=True)
 class Packet:
-    """A reply. `id` is the request's; in a VERSION_REPLY it is the version."""
+    """A reply. `id` is the request ID, or the protocol version in a VERSION_REPLY."""
 
     kind: int
     id: int
@@ -41,7 +41,7 @@ class Packet:
 
     @property
     def status(self) -> int:
-        """The code of a STATUS; the text beside it is the server's, and is left unread."""
+        """The code of a STATUS reply. The server's accompanying text is ignored."""
         return int(_unpack(">I", self.payload)[0])
 
     @property
@@ -55,7 +55,7 @@ class Packet:
 
 @dataclass(frozen=True)
 class Attributes:
-    """What the server says of a file; None where it says nothing."""
+    """The attributes of a file. A field is None if the server omitted it."""
 
     size: int | None = None
     mode: int | None = None
@@ -63,7 +63,7 @@ class Attributes:
 
 
 def request(kind: int, id_: int, *fields: bytes | int) -> bytes:
-    """A request's bytes; texts as strings, numbers as uint32. INIT takes the version for its id."""
+    """Encode a request, with bytes as strings and ints as uint32. INIT's `id_` is the version."""
     body = struct.pack(">BI", kind, id_)
     for value in fields:
         body += struct.pack(">I", value if isinstance(value, int) else len(value))
@@ -72,18 +72,18 @@ def request(kind: int, id_: int, *fields: bytes | int) -> bytes:
 
 
 def read_request(id_: int, handle: bytes, offset: int, length: int) -> bytes:
-    """Ask for a part of a file."""
+    """Encode a request to read part of a file."""
     return request(READ, id_, handle, offset >> 32, offset & 0xFFFFFFFF, length)
 
 
 class Packets:
-    """Replies out of a stream of bytes."""
+    """Splits a byte stream into reply packets."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> Iterator[Packet]:
-        """The replies that are whole now. :raises ProtocolError: for one too long or too short."""
+        """Yield the replies that `data` completes. :raises ProtocolError: for an invalid length."""
         self._buffer += data
         while len(self._buffer) >= 4:
             (length,) = struct.unpack_from(">I", self._buffer)
@@ -98,7 +98,7 @@ class Packets:
 
 
 def attributes(packet: Packet) -> Attributes:
-    """Decode an ATTRS. :raises ProtocolError: where it is cut short."""
+    """Decode an ATTRS reply. :raises ProtocolError: if the reply is truncated."""
     (flags,), at = _unpack(">I", packet.payload), 4
     size = mode = modified = None
     if flags & _ATTR_SIZE:
@@ -113,20 +113,20 @@ def attributes(packet: Packet) -> Attributes:
 
 
 class ReadAhead:
-    """The reads of one file from an offset on: which to ask for, and their data in order.
+    """Pipelines the reads of one file, starting at `offset`, and returns the data in order.
 
-    :param stop: where to end; a file that goes on past it has changed. None: at its end.
+    :param stop: the expected file length, at which reading stops, or None to read until EOF.
     """
 
     def __init__(self, offset: int, stop: int | None) -> None:
         self._next = offset
         self._stop = stop
         self._reads: deque[_Read] = deque()
-        self._id = 1000  # far from those of the requests before
+        self._id = 1000  # far from the IDs of the other requests
         self.ended = False
 
     def wanted(self) -> Iterator[tuple[int, int, int]]:
-        """Requests to send now: id, offset, length."""
+        """Yield the requests to send now, as ``(id, offset, length)``."""
         for read in self._reads:
             if read.id == 0:
                 read.id = self._new_id()
@@ -142,13 +142,13 @@ class ReadAhead:
 
     @property
     def done(self) -> bool:
-        """Whether no data is to come."""
+        """Whether all data has been returned."""
         return not self._reads and (self.ended or self._next == self._stop)
 
     def take(self, packet: Packet) -> None:
-        """A reply to one of the requests.
+        """Record the reply to a read request.
 
-        :raises ProtocolError: where it is none, or holds more than was asked for.
+        :raises ProtocolError: if the reply is unexpected, an error, or longer than requested.
         """
         read = next((read for read in self._reads if read.id == packet.id), None)
         if read is None or read.data is not None:
@@ -163,14 +163,14 @@ class ReadAhead:
             raise ProtocolError("a reply that is no answer to a read")
 
     def data(self) -> Iterator[bytes]:
-        """What has arrived in order, each byte once."""
+        """Yield the contiguous data received since the last call."""
         while self._reads and (data := self._reads[0].data) is not None:
             read = self._reads.popleft()
-            if not data:  # what was asked for beyond the end needs no answer
+            if not data:  # EOF: the replies to reads beyond the end are not needed
                 self.ended = True
                 self._reads.clear()
                 return
-            if len(data) < read.length:  # short: allowed anywhere (section 6.4)
+            if len(data) < read.length:  # a short read is allowed anywhere (section 6.4)
                 rest = _Read(read.offset + len(data), read.length - len(data), 0)
                 self._reads.appendleft(rest)
             yield data
@@ -182,7 +182,7 @@ class ReadAhead:
 
 @dataclass
 class _Read:
-    """A part that was asked for; `id` 0 until it is, `data` empty at the file's end."""
+    """A pending read. `id` is 0 until the request is sent, and `data` is empty at EOF."""
 
     offset: int
     length: int

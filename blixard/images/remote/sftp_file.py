@@ -1,6 +1,6 @@
-"""A file on an SFTP server, read in order. Blocking; for one thread.
+"""Reads a file from an SFTP server sequentially. Blocking and not thread-safe.
 
-Nothing that the server says is repeated: not the texts beside its status codes.
+Error messages never include text from the server, such as its status messages.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ T = TypeVar("T")
 
 STEP_BYTES = 1 << 20
 _RECEIVE_BYTES = 256 << 10
-_FIRST_ID = 1 << 31  # beyond those of the reads
+_FIRST_ID = 1 << 31  # above the IDs of the read requests
 
 
 class SftpFile:
-    """A file on the server, read in order."""
+    """A file on an SFTP server, read sequentially."""
 
     def __init__(self, transport: paramiko.Transport, channel: paramiko.Channel, url: URL) -> None:
         self._transport = transport
@@ -43,10 +43,10 @@ class SftpFile:
         self.facts = sftp.Attributes()
 
     def open(self, path: bytes) -> None:
-        """Open a regular file to read; `facts` are what the server says of it.
+        """Open a regular file for reading, and store its attributes in `facts`.
 
-        :raises Interrupted: as every method here does.
-        :raises BlixardError: NOT_FOUND; FAILED_PRECONDITION for what is no file to read.
+        :raises Interrupted: if the connection fails, as in the other methods that use it.
+        :raises BlixardError: NOT_FOUND; FAILED_PRECONDITION if the path is not a readable file.
         """
         with self._protocol():
             self._open(path)
@@ -56,7 +56,7 @@ class SftpFile:
         hello = self._next_reply()
         if hello.kind != sftp.VERSION_REPLY or hello.id < sftp.VERSION:
             raise refused(f"{shown(self._url)}: the server does not speak SFTP 3")
-        # Before it is opened: opening a pipe waits, opening a device can act.
+        # Check the type first: opening a pipe blocks, and opening a device can have side effects.
         facts = sftp.attributes(self._ask(sftp.ATTRS, sftp.STAT, path))
         if facts.mode is not None and not stat.S_ISREG(facts.mode):
             raise refused(f"{shown(self._url)} is not a regular file")
@@ -64,11 +64,11 @@ class SftpFile:
         self.facts = self._stat()
 
     def begin(self, offset: int, stop: int | None) -> None:
-        """Read from an offset on, up to ``stop`` or the end."""
+        """Set the range to read: from `offset` up to ``stop``, or to the end if that is None."""
         self._ahead = sftp.ReadAhead(offset, stop)
 
     def read(self) -> bytes:
-        """The next bytes, about `STEP_BYTES`; empty at the end."""
+        """Return the next bytes, about `STEP_BYTES` of them, or b"" at the end."""
         collected: list[bytes] = []
         size = 0
         while size < STEP_BYTES and not self._ahead.done:
@@ -77,31 +77,31 @@ class SftpFile:
             except Interrupted:
                 if not collected:
                     raise
-                break  # what has arrived need not come again; the next call meets it anew
+                break  # return the data received so far; the next call raises the error again
             for data in self._ahead.data():
                 collected.append(data)
                 size += len(data)
         return b"".join(collected)
 
     def _exchange(self) -> None:
-        """Ask for all that may be under way, and take one answer."""
+        """Send all the requests that the window allows, and receive one reply."""
         for id_, offset, length in self._ahead.wanted():
-            # Refused where the peer has gone; its answers from before may still be waiting.
+            # Sending fails if the server has disconnected, but earlier replies may still be queued.
             with suppress(Interrupted):
                 self._send(sftp.read_request(id_, self._handle, offset, length))
         with self._protocol():
             self._ahead.take(self._next_reply())
 
     def check_unchanged(self) -> None:
-        """Compare the file's length and time of change with those at the start.
+        """Check that the file's size, mode and modification time have not changed since `open`.
 
-        :raises Interrupted: with ``restart``, where they differ.
+        :raises Interrupted: with ``restart`` set, if they differ.
         """
         if self._stat() != self.facts:
             raise Interrupted("the file changed while it was read", restart=True)
 
     def close(self) -> None:
-        """End the connection; the socket is shut already."""
+        """Close the SSH connection. The caller has already shut down the socket."""
         self._transport.close()
 
     def _stat(self) -> sftp.Attributes:
@@ -113,7 +113,7 @@ class SftpFile:
         self._send(sftp.request(kind, self._id, *fields))
         packet = self._next_reply()
         while packet.id != self._id and packet.id < _FIRST_ID:
-            packet = self._next_reply()  # to a read beyond the end, which nobody waits for
+            packet = self._next_reply()  # skip the reply to a read beyond the end of the file
         if packet.kind == sftp.STATUS:
             raise _unreadable(self._url, packet.status)
         if packet.kind != expected or packet.id != self._id:
@@ -133,9 +133,9 @@ class SftpFile:
 
     @contextmanager
     def _protocol(self) -> Iterator[None]:
-        """A block that talks to the server; once one has failed, all do.
+        """Guard an exchange with the server. After one exchange fails, all later ones fail too.
 
-        A failed recv of paramiko's may have lost bytes, so that what follows begins anywhere.
+        A failed recv in paramiko may have lost bytes, so the packet boundaries are then unknown.
         """
         if self._broken is not None:
             raise Interrupted(str(self._broken)) from self._broken
@@ -159,7 +159,7 @@ def _unreadable(url: URL, status: int) -> BlixardError:
 
 
 def translated(call: Callable[[], T]) -> T:
-    """What breaks below, as Interrupted; a refusal to log in passes, to be worded by the caller."""
+    """Run `call`, raising I/O errors as Interrupted. Login and negotiation errors pass through."""
     try:
         return call()
     except (paramiko.AuthenticationException, paramiko.ssh_exception.IncompatiblePeer):

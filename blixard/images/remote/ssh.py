@@ -1,7 +1,7 @@
-"""Reading a file over SFTP: a judged address, a known host key, a key of ours, and no more.
+"""Downloads a file over SFTP, requiring a permitted address, a known host key and key login.
 
-paramiko speaks SSH and blocks, so each connection has a thread of its own; a caller that leaves
-shuts the socket, which ends every call on it.
+paramiko blocks, so each connection has its own thread. When the caller is cancelled, the socket is
+shut down, which interrupts every blocked call.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ KNOWN_HOSTS_BYTES_MAX = 16 << 20
 
 
 class SftpAccess(msgspec.Struct, frozen=True, kw_only=True):
-    """How this node logs in to SFTP servers; without both files it does not.
+    """This node's SFTP credentials. SFTP imports are refused unless both files are set.
 
-    :param known_hosts_file: the host keys that are accepted, as OpenSSH's known_hosts.
-    :param key_file: the private key that this node shows.
+    :param known_hosts_file: the accepted host keys, in OpenSSH's known_hosts format.
+    :param key_file: the private key with which this node logs in.
     """
 
     known_hosts_file: Path | None = None
@@ -46,7 +46,7 @@ class SftpAccess(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Sftp:
-    """Opens files on SFTP servers; the parameters are those of `connect.Connector`."""
+    """Opens files on SFTP servers. See `blixard.images.remote.connect.Connector` for parameters."""
 
     def __init__(
         self,
@@ -67,13 +67,13 @@ class Sftp:
     async def read(
         self, url: URL, position: Position
     ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Again]]:
-        """A file's bytes from a position on, or why to begin anew; closes the connection.
+        """Yield a file's bytes from `position`, with a `Body` or `Again`. Disconnects on exit.
 
-        :raises Interrupted: from the bytes too, where the connection breaks or falls silent, or
-            the file is another in the end than in the beginning.
-        :raises BlixardError: field ``url``: PERMISSION_DENIED for an address that may not be
-            connected to; NOT_FOUND; FAILED_PRECONDITION where this node has no access, the
-            host's key is not known, or the path leads to no file to read.
+        :raises Interrupted: also during iteration, if the connection breaks or times out, or if
+            the file changes while it is read.
+        :raises BlixardError: with field ``url``: PERMISSION_DENIED for a forbidden address;
+            NOT_FOUND; FAILED_PRECONDITION if this node has no access, the host key is unknown, or
+            the path is not a readable file.
         """
         host, port = url.raw_host, url.port or SSH_PORT
         assert host is not None
@@ -106,7 +106,7 @@ class Sftp:
                     await thread.run(lambda: file.begin(at.offset, at.total))
                 yield _chunks(thread, file), answer
             finally:
-                _shut(sock)  # closing waits for nobody then
+                _shut(sock)  # so that closing does not wait for the server
                 await thread.run(file.close)
         finally:
             thread.close()
@@ -115,14 +115,14 @@ class Sftp:
     async def _prepare(
         self, host: str, port: int
     ) -> tuple[Callable[..., SftpFile], Key, KnownKeys]:
-        """What is needed before anything goes out."""
+        """Load the SSH code, the private key and the host's known keys, before any network use."""
         known_file, key_file = self._access.known_hosts_file, self._access.key_file
         if known_file is None or key_file is None:
             raise _no_access(
                 "sftp needs the settings images.sftp_known_hosts_file and images.sftp_key_file"
             )
         try:
-            # An extra: who imports over http alone does without.
+            # paramiko is an optional dependency that HTTP imports do not need.
             from blixard.images.remote import ssh_session  # noqa: PLC0415
         except ImportError as error:
             raise _no_access(
@@ -134,9 +134,9 @@ class Sftp:
 
 
 def _judged(file: SftpFile, position: Position) -> Body | Again:
-    """Where to begin."""
+    """Decide whether to resume at `position` or to start from the beginning."""
     if position.offset and not position.verified:
-        # A time in whole seconds does not prove that a prefix belongs to the rest.
+        # Without a hash, an mtime in whole seconds cannot prove that the file is unchanged.
         position = Position()
     size = file.facts.size
     if size is None and not position.verified:
@@ -158,7 +158,7 @@ async def _chunks(thread: OwnThread, file: SftpFile) -> AsyncIterator[bytes]:
 
 
 async def _connected(addresses: list[str], port: int, seconds: float) -> socket.socket:
-    """A connection to the first address that answers, ready for blocking use."""
+    """Return a blocking socket connected to the first address that accepts."""
     loop = asyncio.get_running_loop()
     reason = "the host did not answer"
     for address in addresses:
@@ -170,7 +170,7 @@ async def _connected(addresses: list[str], port: int, seconds: float) -> socket.
                 await loop.sock_connect(sock, (address, port))
         except BaseException as error:
             sock.close()
-            if not isinstance(error, OSError):  # TimeoutError is one
+            if not isinstance(error, OSError):  # TimeoutError is a subclass of OSError
                 raise
             reason = os.strerror(error.errno) if error.errno else reason
             continue
@@ -180,7 +180,7 @@ async def _connected(addresses: list[str], port: int, seconds: float) -> socket.
 
 
 def _shut(sock: socket.socket) -> None:
-    with suppress(OSError):  # the peer was faster
+    with suppress(OSError):  # the server has already closed the connection
         sock.shutdown(socket.SHUT_RDWR)
 
 

@@ -1,6 +1,6 @@
-"""Logging in over SSH, by paramiko. Blocking.
+"""Logs in to an SSH server with paramiko. Blocking.
 
-Nothing that the server says is repeated, not its banner and not its reasons.
+Error messages never include text from the server, such as its banner or failure reasons.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ Key = paramiko.PKey
 
 HANDSHAKE_BYTES_MAX = 1 << 20
 
-# paramiko logs what peers send, tracebacks included; what matters is raised from here.
+# paramiko logs untrusted server text and tracebacks. This module raises the relevant errors.
 logging.getLogger("paramiko").setLevel(logging.CRITICAL + 1)
 
 
 def private_key(path: Path) -> Key:
-    """The key that logs this node in.
+    """Load the private key with which this node logs in.
 
     :raises BlixardError: FAILED_PRECONDITION, field ``url``, naming the setting.
     """
@@ -40,7 +40,7 @@ def private_key(path: Path) -> Key:
         return paramiko.PKey.from_path(path)
     except OSError as error:
         raise refused(f"{setting} cannot be read: {error.strerror}") from error
-    except TypeError as error:  # cryptography's answer where a passphrase is missing
+    except TypeError as error:  # cryptography raises TypeError for a missing passphrase
         raise refused(f"{setting} has a passphrase, and nobody is there to type it") from error
     except (ValueError, paramiko.SSHException) as error:
         raise refused(f"{setting} is no private key that can be used") from error
@@ -55,11 +55,11 @@ def connect(
     connect_seconds: float,
     idle_seconds: float,
 ) -> SftpFile:
-    """Log in over a connected socket. The host proves a known key before it is shown ours.
+    """Log in over a connected socket. The host key is verified before this node's key is offered.
 
-    :raises Interrupted: where the connection breaks or falls silent.
-    :raises BlixardError: FAILED_PRECONDITION, field ``url``, for a host whose key is not known,
-        or that does not let us in.
+    :raises Interrupted: if the connection breaks or times out.
+    :raises BlixardError: FAILED_PRECONDITION, field ``url``, if the host key is unknown or the
+        login is refused.
     """
     guarded = _Guarded(sock)
     transport = translated(lambda: paramiko.Transport(guarded))  # type: ignore[arg-type] # socket-like
@@ -80,15 +80,15 @@ def connect(
 
 
 class _Guarded:
-    """A socket that gives a host no more than a handshake takes until its key is known.
+    """A socket wrapper that limits the bytes received until the host key has been verified.
 
-    paramiko keeps a packet of any length in memory.
+    Without the limit, paramiko would buffer a packet of any length.
     """
 
     def __init__(self, sock: socket.socket) -> None:
         self._sock = sock
         self._received = 0
-        self._closed = False  # paramiko looks at it, as socket.socket has it
+        self._closed = False  # paramiko reads this attribute of socket.socket
         self.trusted = False
 
     def recv(self, count: int) -> bytes:
@@ -105,12 +105,12 @@ class _Guarded:
         self._sock.settimeout(seconds)
 
     def close(self) -> None:
-        """The socket itself stays its owner's to close."""
+        """Mark the wrapper as closed. The owner closes the underlying socket."""
         self._closed = True
 
 
 def _prefer(transport: paramiko.Transport, known: KnownKeys) -> None:
-    """Ask for a host key of a type that is known, if any: a server shows only one."""
+    """Request a host key type for which a key is known, because a server presents only one key."""
     options = transport.get_security_options()
     options.key_types = usable(options.key_types, known) or options.key_types
 

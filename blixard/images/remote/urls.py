@@ -1,4 +1,4 @@
-"""Syntax of the URLs that images come from, and of redirects. Pure."""
+"""Validates import URLs and redirect targets. No I/O."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?\.?")
 
 
 def parse_url(text: str) -> URL:
-    """An http, https or sftp URL, taken as it is spelled: a signed one must arrive unchanged.
+    """Parse an http, https or sftp URL without normalising it, which would break a signed URL.
 
-    :raises BlixardError: INVALID_ARGUMENT, field ``url``; the message repeats no more of the URL
-        than its scheme, for the rest may hold a secret.
+    :raises BlixardError: INVALID_ARGUMENT, field ``url``. The message quotes at most the scheme,
+        because the rest of the URL may contain a secret.
     """
     if not text:
         raise invalid("url", "missing: the http, https or sftp URL of a disk image")
@@ -52,10 +52,10 @@ def parse_url(text: str) -> URL:
 
 
 def redirected(url: URL, location: str) -> URL:
-    """Where a redirect leads.
+    """Return the target of a redirect.
 
-    :raises BlixardError: FAILED_PRECONDITION, field ``url``, where it leads to no URL to follow,
-        or from https to http.
+    :raises BlixardError: FAILED_PRECONDITION, field ``url``, if the target is not a valid http or
+        https URL, or if the redirect goes from https to http.
     """
     try:
         target = parse_url(str(url.join(URL(location, encoded=True))))
@@ -77,19 +77,21 @@ def redirected(url: URL, location: str) -> URL:
     return target
 
 
-def same_origin(one: URL, other: URL) -> bool:
-    """Whether two URLs lead to the same server, so that it may get the same secrets."""
-    first, second = ((url.scheme, (url.raw_host or "").lower(), url.port) for url in (one, other))
+def same_origin(original: URL, other: URL) -> bool:
+    """Return whether two URLs have the same origin, and so may receive the same credentials."""
+    first, second = (
+        (url.scheme, (url.raw_host or "").lower(), url.port) for url in (original, other)
+    )
     return first == second
 
 
 def shown(url: URL) -> str:
-    """A URL for messages and logs: without its query, which in a signed URL is the secret."""
+    """Format a URL for messages and logs, without the query, which holds a signed URL's secret."""
     return str(url.with_query(None).with_fragment(None))
 
 
 def sftp_path(url: URL) -> bytes:
-    """The absolute path on the server that an sftp URL names, decoded."""
+    """Return the percent-decoded absolute path of an sftp URL."""
     return unquote_to_bytes(url.raw_path)
 
 

@@ -1,5 +1,9 @@
-"""Images from node to node: everybody who wants one gives on what has arrived of it.
+"""Distributes images peer to peer: each fetching node also serves the pieces that it already has.
 
-`engine.Swarm` is what others use. What is decided is decided by pure code over values (`planner`,
-`offers`); threads that block carry it out.
+Start reading at `blixard.images.swarm.engine.Swarm`, the entry point. The decisions are made
+without I/O in `blixard.images.swarm.planner` (fetching side) and `blixard.images.swarm.offers`
+(serving side). Blocking threads carry the decisions out.
+
+A *neighbour* is a peer that this node fetches from, a *reader* is a peer that this node serves,
+and a *holder* is a node that has the complete image.
 """

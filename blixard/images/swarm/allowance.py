@@ -1,4 +1,4 @@
-"""A rate that is kept: how many pieces may be asked for now. Pure."""
+"""Limits the rate of piece requests with a token bucket. No I/O."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ BURST_SECONDS = 0.5
 
 
 class Allowance:
-    """Pieces that come at a rate; what was not taken is kept for `BURST_SECONDS`.
+    """A token bucket, counted in pieces, that saves unused tokens for up to `BURST_SECONDS`.
 
-    A piece may be taken as soon as the ones before it are paid for, so that any rate lets some
-    through.
+    A piece may be requested as soon as the earlier pieces are paid for, so even a very low rate
+    makes progress.
 
-    :param per_second: pieces; None: as many as one likes.
+    :param per_second: pieces per second, or None for no limit.
     """
 
     def __init__(self, per_second: float | None, now: float) -> None:
@@ -20,7 +20,7 @@ class Allowance:
         self._counted_at = now
 
     def available(self, now: float) -> int | None:
-        """How many may be taken; None: no limit."""
+        """Return how many pieces may be requested now, or None if there is no limit."""
         if self._per_second is None:
             return None
         gained = (now - self._counted_at) * self._per_second
@@ -29,9 +29,9 @@ class Allowance:
         return max(0, int(self._owned) + 1) if self._owned >= 0 else 0
 
     def take(self, pieces: int) -> None:
-        """So many were taken."""
+        """Consume tokens for requested pieces."""
         self._owned -= pieces
 
     def give_back(self, pieces: float) -> None:
-        """What was taken came in fewer bytes, by so many pieces' worth."""
+        """Refund tokens for data that took fewer bytes on the network than its pieces contain."""
         self._owned += pieces

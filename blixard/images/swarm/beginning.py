@@ -1,4 +1,4 @@
-"""An image's manifest on its way from a node that has it."""
+"""Sends and receives an image's manifest at the start of a transfer."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from blixard.model.errors import BlixardError
 
 
 class Wrong(Exception):
-    """A neighbour gave what was not asked for, or something else than it said."""
+    """A neighbour sent invalid or unrequested data."""
 
 
 def send_manifest(link: Link, manifest: Manifest) -> None:
-    """Answer a `Begin` that asks for it. :raises LinkBroken: when the other side has ended."""
+    """Send the manifest that `Begin` requested. :raises LinkBroken: if the link has ended."""
     packed = manifest.packed
     header = m.encode(m.ManifestPart(manifest.digest, len(packed)))
     for at in range(0, len(packed), MAX_BODY_BYTES):
@@ -22,12 +22,12 @@ def send_manifest(link: Link, manifest: Manifest) -> None:
 
 
 def receive_manifest(link: Link, order: FetchOrder) -> Manifest:
-    """The manifest that was asked for with `Begin`.
+    """Receive and verify the manifest that was requested with `Begin`.
 
-    :raises LinkBroken: when the other side has none, or ends.
-    :raises Wrong: when it is that of another image.
+    :raises LinkBroken: if the peer refuses or disconnects.
+    :raises Wrong: if the manifest is invalid or belongs to another image.
     """
-    packed, most = bytearray(), 2 * most_bytes(order.size_bytes)  # what does not pack grows a bit
+    packed, most = bytearray(), 2 * most_bytes(order.size_bytes)  # compression can add overhead
     while (frame := link.receive()) is not None:
         part = m.from_serving(frame[0])
         if isinstance(part, m.Refuse):

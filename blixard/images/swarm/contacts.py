@@ -1,4 +1,4 @@
-"""Whom to ask for an image, and when to try again. Pure."""
+"""Decides which nodes to connect to for an image, and when to retry. No I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 MOST_HOLDERS = 4
 MOST_OTHERS = 12
-"""Nodes that fetch it too, to which there is a link at a time."""
+"""The maximum number of simultaneous links to nodes that are also fetching the image."""
 MOST_KNOWN = 10_000
 MOST_PROBLEMS = 10
 FIRST_PAUSE_SECONDS = 0.25
@@ -16,36 +16,36 @@ LONGEST_PAUSE_SECONDS = 30.0
 
 
 class Contact:
-    """One node that was tried."""
+    """The connection state of a node that has been dialled at least once."""
 
     __slots__ = ("banned", "failures", "is_met", "problem")
 
     def __init__(self) -> None:
-        self.is_met = False  # dialled, or talked to
+        self.is_met = False  # being dialled, or connected
         self.banned = False
         self.failures = 0
         self.problem = ""
 
 
 class Contacts:
-    """The nodes that may give an image, and how each stands.
+    """The candidate sources of an image and their connection state.
 
-    :param holders: those that have all of it.
-    :param others: those that fetch it as well, the ones to be preferred first.
+    :param holders: the nodes that have the complete image.
+    :param others: the nodes that are also fetching the image, most preferred first.
     """
 
     def __init__(self, holders: Iterable[str], others: Iterable[str]) -> None:
         self.tried: dict[str, Contact] = {}
         self._numbers = itertools.count()
-        # When each may be tried next; heaps, as long as they are made in order.
+        # Heaps ordered by the time of the next attempt. A sorted list is already a valid heap.
         self._holders = [(0.0, next(self._numbers), node) for node in holders]
         self._others = [(0.0, next(self._numbers), node) for node in others]
         self._is_holder = {node: True for _, _, node in self._holders}
         self._is_holder |= {node: False for _, _, node in self._others}
-        self._met = {True: 0, False: 0}  # by whether they hold it
+        self._met = {True: 0, False: 0}  # active connections to holders (True) and other nodes
 
     def add(self, node: str) -> None:
-        """A node was heard of that fetches the image too: if it was not there, it is now."""
+        """Add a node that is also fetching the image. A known node's retry becomes due at once."""
         if node not in self._is_holder:
             if len(self._is_holder) < MOST_KNOWN:
                 self._is_holder[node] = False
@@ -53,7 +53,7 @@ class Contacts:
             return
         contact, queue = self.tried.get(node), self._queue(node)
         if contact is not None and not contact.is_met and not contact.banned:
-            queue[:] = [one for one in queue if one[2] != node]
+            queue[:] = [entry for entry in queue if entry[2] != node]
             heapq.heapify(queue)
             heapq.heappush(queue, (0.0, next(self._numbers), node))
 
@@ -61,7 +61,7 @@ class Contacts:
         return self._holders if self._is_holder[node] else self._others
 
     def due(self, now: float) -> list[str]:
-        """The nodes to be dialled now; they count as met."""
+        """Return the nodes to dial now, and count them as connected."""
         chosen: list[str] = []
         for queue, holds, most in (
             (self._holders, True, MOST_HOLDERS),
@@ -75,12 +75,12 @@ class Contacts:
         return chosen
 
     def gave(self, node: str) -> None:
-        """A node gave something that was right: what was wrong with it is forgotten."""
+        """Clear a node's failure history because the node has sent valid data."""
         self.tried[node].failures = 0
         self.tried[node].problem = ""
 
     def lost(self, node: str, problem: str, now: float) -> None:
-        """A node could not be reached, or is gone: it is tried again, each time later."""
+        """Record a failed or ended connection, and schedule a retry with exponential backoff."""
         contact, holds = self.tried[node], self._is_holder[node]
         pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**contact.failures)
         contact.failures += 1
@@ -91,17 +91,19 @@ class Contacts:
             heapq.heappush(self._queue(node), (now + pause, next(self._numbers), node))
 
     def ban(self, node: str, problem: str) -> None:
-        """Take nothing more from a node that was met, now or later."""
+        """Never fetch from this node again during the transfer."""
         self.tried[node].banned = True
         self.tried[node].problem = problem
 
     @property
     def are_exhausted(self) -> bool:
-        """Whether nobody is left to be tried."""
+        """Whether no node is connected and none is left to try."""
         return not self._holders and not self._others and not any(self._met.values())
 
     def problems(self) -> str:
-        """What is wrong with each, for a person; of many, with the first."""
-        found = [f"{node}: {one.problem}" for node, one in self.tried.items() if one.problem]
+        """Return the problems of the first `MOST_PROBLEMS` failed nodes, for an error message."""
+        found = [
+            f"{node}: {contact.problem}" for node, contact in self.tried.items() if contact.problem
+        ]
         more = len(found) - MOST_PROBLEMS
         return "; ".join(found[:MOST_PROBLEMS]) + (f"; and {more} more" if more > 0 else "")

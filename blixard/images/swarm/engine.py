@@ -1,4 +1,4 @@
-"""The images of one node's store, fetched from other nodes and given to them. Blocking threads."""
+"""Fetches images from other nodes and serves local images to them, using blocking threads."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 
 BEGIN_SECONDS = 10.0
-"""How long somebody waits who wants an image of which nothing is here yet."""
+"""How long a reader waits for a local fetch of the same image to obtain its manifest."""
 
 
 class Swarm:
-    """Fetches images for one node, and serves whatever is whole or arriving there.
+    """Fetches images for one node, and serves that node's stored and incoming images.
 
     :param root: the directory of the image store.
     :param node: this node's name.
-    :param dial: gives a link to a node (by its name) about an image (by its SHA-256). It blocks,
-        and raises `LinkBroken` with the reason when there can be none.
+    :param dial: opens a link, given a node name and an image's SHA-256. Blocking; raises
+        `LinkBroken` with the reason on failure.
     """
 
     def __init__(self, root: Path, node: str, dial: Dial) -> None:
@@ -52,13 +52,13 @@ class Swarm:
         self._olders = Olders(self._whole)
 
     def fetch(self, order: FetchOrder, report: Callable[[Transfer], None]) -> StoredImage:
-        """Bring an image into the store; returns when it is there.
+        """Fetch an image into the store. Blocks until the image is stored.
 
-        :param report: is told how it stands, some times a second, in the calling thread.
-        :raises BlixardError: UNAVAILABLE where no node has it or could be reached;
-            RESOURCE_EXHAUSTED where the disk is full; CONFLICT where it was cancelled, or is being
-            fetched already. What arrived is kept, and gone on with by the next fetch; but where the
-            disk is full, it goes.
+        After a failure, the received data is kept for the next fetch, unless the disk is full.
+
+        :param report: called with the progress a few times per second, in the calling thread.
+        :raises BlixardError: UNAVAILABLE if no reachable node has the image; RESOURCE_EXHAUSTED
+            if the disk is full; CONFLICT if the fetch was cancelled or is already running.
         """
         fetching = Fetching(self._root, self._node, self._dial, order)
         with self._lock:
@@ -73,21 +73,21 @@ class Swarm:
                 del self._fetching[order.sha256]
 
     def cancel(self, sha256: str) -> None:
-        """End the fetch of an image, if there is one: it raises CONFLICT."""
+        """Cancel the fetch of an image, if any, so that `fetch` raises CONFLICT."""
         with self._lock:
             fetching = self._fetching.get(sha256)
         if fetching is not None:
             fetching.cancel()
 
     def hurry(self, sha256: str, offset: int, length: int) -> None:
-        """Fetch some bytes of an image that is on its way before all others."""
+        """Give a byte range of an incoming image priority over the rest of the image."""
         with self._lock:
             fetching = self._fetching.get(sha256)
         if fetching is not None:
             fetching.hurry(offset, length)
 
     def serve(self, link: Link, sha256: str) -> None:
-        """Give an image over a link for as long as it lasts, whether it is whole or arriving."""
+        """Serve a stored or incoming image over a link until the link ends."""
         with self._lock:
             if self._closed:
                 link.close()
@@ -98,7 +98,7 @@ class Swarm:
             if frame is not None and isinstance(begin := m.from_fetching(frame[0]), m.Begin):
                 self._serve(link, sha256, begin)
         except LinkBroken:
-            pass  # whoever fetches tries again
+            pass  # the fetching node retries
         except BlixardError as error:
             refuse(link, str(error))
         finally:
@@ -107,18 +107,18 @@ class Swarm:
                 self._links.discard(link)
 
     def close(self) -> None:
-        """End all that goes on."""
+        """Cancel all fetches and close all links."""
         with self._lock:
             self._closed = True
             fetching, links = list(self._fetching.values()), list(self._links)
-        for one in fetching:
-            one.cancel()
+        for fetch in fetching:
+            fetch.cancel()
         for link in links:
             link.close()
         self._olders.close()
 
     def _serve(self, link: Link, sha256: str, begin: m.Begin) -> None:
-        # Two nodes that begin at the same time must not wait for each other's manifest.
+        # Two nodes that start at the same time must not wait for each other's manifest.
         wait_seconds = 0.0 if begin.manifest else BEGIN_SECONDS
         kinds = begin.kinds if begin.manifest else tuple(Kind)
         shared = self._arriving(link.peer, sha256, wait_seconds) or self._whole(sha256, kinds)
@@ -135,7 +135,7 @@ class Swarm:
             self._forget_closed()
 
     def _arriving(self, reader: str, sha256: str, wait_seconds: float) -> Shared | None:
-        """What is here of an image that is being fetched, held; None when it is not."""
+        """Return an incoming image with a reference held, or None if none is available."""
         with self._lock:
             fetching = self._fetching.get(sha256)
         if fetching is None:
@@ -145,9 +145,10 @@ class Swarm:
         return shared if shared is not None and shared.hold() else None
 
     def _manifest(self, shared: Shared, kinds: Sequence[Kind]) -> Manifest:
-        """An image's manifest of one of these kinds; chunks and pieces are the same by all.
+        """Return an image's manifest of one of `kinds`. All kinds use the same chunks and pieces.
 
-        :raises BlixardError: as `open_stored` does, also where it is arriving by another kind.
+        :raises BlixardError: as `open_stored` does, also if the image is still being fetched with
+            another kind of manifest.
         """
         if shared.manifest.kind in kinds:
             return shared.manifest
@@ -157,12 +158,12 @@ class Swarm:
         return stored.manifest
 
     def _turn(self, sha256: str) -> threading.Lock:
-        """To open an image one at a time: one that lacks a manifest is read whole for it."""
+        """Return the lock for opening an image, so that a missing manifest is computed once."""
         with self._lock:
             return self._opening.setdefault(sha256, threading.Lock())
 
     def _whole(self, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) -> Shared:
-        """A stored image, held. :raises BlixardError: as `open_stored` does."""
+        """Return a stored image with a reference held. Raises BlixardError like `open_stored`."""
         with self._turn(sha256):
             with self._lock:
                 shared = self._stored.get(sha256)
@@ -178,6 +179,8 @@ class Swarm:
             return opened
 
     def _forget_closed(self) -> None:
-        """Let go of what is known of images that nobody reads: that may be many megabytes."""
+        """Drop the state of images that have no readers, which can take many megabytes."""
         with self._lock:
-            self._stored = {one: shared for one, shared in self._stored.items() if shared.is_open}
+            self._stored = {
+                sha256: shared for sha256, shared in self._stored.items() if shared.is_open
+            }

@@ -1,4 +1,4 @@
-"""Bringing one image here: a thread for each neighbour, one that watches over them. Blocking."""
+"""Fetches one image, with one thread per neighbour and one supervising thread. Blocking."""
 
 from __future__ import annotations
 
@@ -30,27 +30,28 @@ from blixard.model.transfer import Priority, Transfer, TransferPhase
 Dial = Callable[[str, str], Link]
 
 TICK_SECONDS = 0.25
-"""How often readers are told of news that goes with nothing else: each message costs some CPU."""
+"""The interval of the supervising loop. New pieces are announced to idle readers in batches at this
+interval, because each message costs CPU time."""
 STALL_SECONDS = 15.0
-"""A neighbour that was asked and gives nothing for so long is left."""
+"""A neighbour that leaves requests unanswered for this long is disconnected."""
 MANIFEST_SECONDS = 5.0
-"""How long the manifest is waited for from those who have it all, before others are asked."""
+"""How long to wait for a holder's manifest before asking the other fetching nodes."""
 _SILENT = f"it sent nothing for {STALL_SECONDS:.0f} s"
 GIVE_UP_SECONDS = 60.0
-"""So long with nobody who has anything that is missing, and the fetch ends."""
+"""The fetch fails if no neighbour offers any missing piece for this long."""
 
 
 class _Work(NamedTuple):
-    """What there is once the manifest is here."""
+    """The state that exists once the manifest has been received."""
 
     intake: Intake
     planner: Planner
 
 
 class Fetching:
-    """One image on its way to this node.
+    """The fetch of one image to this node.
 
-    :param dial: see `engine.Swarm`.
+    :param dial: see `blixard.images.swarm.engine.Swarm`.
     """
 
     def __init__(self, root: Path, node: str, dial: Dial, order: FetchOrder) -> None:
@@ -59,10 +60,10 @@ class Fetching:
         self._node = node
         self._dial = dial
         self._progress = Progress(order, node)
-        self._changed = threading.Condition()  # guards all below, and the planner
+        self._changed = threading.Condition()  # guards the fields below and the planner
         self._contacts = Contacts(
-            [one for one in order.holders if one != node],
-            [one for one in order.others if one != node],
+            [peer for peer in order.holders if peer != node],
+            [peer for peer in order.others if peer != node],
         )
         self._work: _Work | None = None
         self._links: dict[str, Link] = {}
@@ -70,15 +71,15 @@ class Fetching:
         self._failure: BlixardError | None = None
         self._ended = False
         self._hoped_at = time.monotonic()
-        self._gives_manifest: tuple[str, float] | None = None  # who was asked for it, and when
+        self._gives_manifest: tuple[str, float] | None = None  # node and time of the request
         self._is_opening = False
-        self._is_relayed = any(one != node for one in order.others)
-        self._left: dict[str, str] = {}  # why links were ended here
-        self._talking: list[threading.Thread] = []  # not those that wait for a link
-        self._beginning = threading.Lock()  # whoever gets the manifest has it
+        self._is_relayed = any(peer != node for peer in order.others)
+        self._left: dict[str, str] = {}  # by node, the reason why this side closed the link
+        self._talking: list[threading.Thread] = []  # excludes threads that are still dialling
+        self._beginning = threading.Lock()  # held by the thread that receives the manifest
 
     def run(self, report: Callable[[Transfer], None]) -> StoredImage:
-        """Fetch it; see `engine.Swarm.fetch`."""
+        """Fetch the image; see `blixard.images.swarm.engine.Swarm.fetch`."""
         try:
             while True:
                 work = self._watch(report)
@@ -94,11 +95,11 @@ class Fetching:
             self._end()
 
     def cancel(self) -> None:
-        """End it: `run` raises CONFLICT."""
+        """Cancel the fetch, so that `run` raises CONFLICT."""
         self._fail(BlixardError(Code.CONFLICT, f"the fetch of {self.order.sha256} was cancelled"))
 
     def hurry(self, offset: int, length: int) -> None:
-        """Fetch these bytes before all others."""
+        """Give a byte range priority over the rest of the image."""
         with self._changed:
             if self._work is not None and length > 0:
                 pieces = self._work.intake.shared.pieces
@@ -106,20 +107,20 @@ class Fetching:
                 self._work.planner.hurry(set_of(wanted, pieces.count))
 
     def heard_of(self, node: str) -> None:
-        """Another node fetches the image too."""
+        """Record that another node is also fetching the image."""
         with self._changed:
             if node != self._node:
                 self._contacts.add(node)
                 self._is_relayed = True
 
     def wait_shared(self, seconds: float) -> Shared | None:
-        """What others may read, as soon as there is something; None: not in time."""
+        """Wait until the image can be served and return it; None on timeout or an early end."""
         with self._changed:
             self._changed.wait_for(lambda: self._work is not None or self._ended, seconds)
             return None if self._work is None else self._work.intake.shared
 
     def _watch(self, report: Callable[[Transfer], None]) -> _Work:
-        """Keep everybody busy until nothing is missing."""
+        """Dial nodes, send requests and report progress until no piece is missing."""
         while True:
             with self._changed:
                 if self._failure is not None:
@@ -142,13 +143,13 @@ class Fetching:
                 self._changed.wait_for(self._is_decided, TICK_SECONDS)
 
     def _is_decided(self) -> bool:
-        """Whether nothing is missing, or it failed."""
+        """Return whether the fetch has failed or has received all pieces."""
         return self._failure is not None or (
             self._work is not None and not self._work.planner.missing
         )
 
     def _silent(self, now: float) -> Link | None:
-        """The link to who was asked for the manifest and gives none: others wait for their turn."""
+        """Return the link of a stalled manifest request, which blocks the other threads, if any."""
         if self._gives_manifest is None or now - self._gives_manifest[1] <= STALL_SECONDS:
             return None
         node, self._gives_manifest = self._gives_manifest[0], None
@@ -156,7 +157,7 @@ class Fetching:
         return self._links.get(node)
 
     def _check_hope(self, now: float) -> None:
-        """End where nobody is left who could give anything."""
+        """Raise UNAVAILABLE if no node is left that could provide a missing piece."""
         if self._is_opening or (self._work is not None and self._work.planner.has_hope):
             self._hoped_at = now
         if self._contacts.are_exhausted or now - self._hoped_at > GIVE_UP_SECONDS:
@@ -166,7 +167,7 @@ class Fetching:
             )
 
     def _finish(self, work: _Work, report: Callable[[Transfer], None]) -> StoredImage | None:
-        """Publish the image; None when the disk has lost some of it, which is missing again."""
+        """Publish the image; return None if chunks were corrupted on disk and must be refetched."""
         self._report(report, TransferPhase.VERIFYING)
         try:
             image = work.intake.arriving.finish()
@@ -205,11 +206,11 @@ class Fetching:
     ) -> None:
         with self._changed:
             self._progress.phase = phase or self._progress.phase
-            problems = {node: one.problem for node, one in self._contacts.tried.items()}
+            problems = {node: contact.problem for node, contact in self._contacts.tried.items()}
             transfer = self._progress.transfer(problems, problem)
         report(transfer)
 
-    # One thread for each neighbour.
+    # The methods below start and run the per-neighbour threads.
 
     def _meet(self, nodes: list[str]) -> None:
         self._talking = [thread for thread in self._talking if thread.is_alive()]
@@ -219,7 +220,7 @@ class Fetching:
             ).start()
 
     def _talk(self, node: str) -> None:
-        """Take from one node what it has, until either has enough."""
+        """Connect to one node and fetch from it until either side closes the link."""
         link = None
         try:
             link = self._dial(node, self.order.sha256)
@@ -248,7 +249,7 @@ class Fetching:
         except Exception as error:
             why = f"image {self.order.sha256} could not be fetched: {error!r}"
             self._fail(BlixardError(Code.INTERNAL, why))
-            raise  # the log has it
+            raise  # so that the traceback is logged
         finally:
             if link is not None:
                 link.close()
@@ -261,7 +262,7 @@ class Fetching:
             self._contacts.lost(node, problem, time.monotonic())
 
     def _begin(self, node: str, link: Link) -> _Work:
-        """Say what is wanted, and get the manifest where it is not here yet."""
+        """Send `Begin` and `Alike`, and receive the manifest if it is still needed."""
         holders = self.order.holders
         if node not in holders:
             self.wait_shared(MANIFEST_SECONDS)
@@ -276,7 +277,7 @@ class Fetching:
                 work = self._open(self._manifest_of(node, link))
         patched = work.intake.patched
         sparing = self.order.max_bytes_per_second is not None or patched.is_used
-        with suppress(LinkBroken):  # who has hung up has said why, and whom to ask instead
+        with suppress(LinkBroken):  # still read the peer's `Refuse` and `Readers` messages
             link.send(m.encode(m.Alike(patched.alike, sparing, patched.packer)))
         return work
 
@@ -290,14 +291,14 @@ class Fetching:
                 self._gives_manifest = None
 
     def _open(self, manifest: Manifest) -> _Work:
-        """Begin to take in chunks, or go on where an earlier fetch ended."""
-        self._is_opening = True  # which takes long where much is here already
+        """Open the incoming file, resuming an earlier fetch if possible, and create the planner."""
+        self._is_opening = True  # opening is slow if much of the data is already on this node
         try:
             is_confirmed = self.order.is_confirmed and manifest.digest == self.order.manifest_digest
             intake = Intake(self._root, manifest, self._copied, is_confirmed=is_confirmed)
         finally:
             self._is_opening = False
-        if self.order.priority is not Priority.BOOT:  # else a guest reads it next
+        if self.order.priority is not Priority.BOOT:  # for BOOT, a guest reads the image next
             intake.arriving.is_read_soon = lambda: self._is_relayed
         cap, now = self.order.max_bytes_per_second, time.monotonic()
         allowance = Allowance(None if cap is None else cap / intake.shared.pieces.bytes, now)
@@ -317,7 +318,7 @@ class Fetching:
         return work
 
     def _copied(self, reused_bytes: int) -> None:
-        """So much of it was here within other images."""
+        """Record the bytes copied from other local images. Raise if the fetch has failed."""
         if self._failure is not None:
             raise self._failure
         self._progress.phase = TransferPhase.COPYING
@@ -337,8 +338,8 @@ class Fetching:
                 case m.Refuse() as refusal:
                     raise LinkBroken(refusal.said)
                 case m.Readers(nodes):
-                    for one in nodes:
-                        self.heard_of(one)
+                    for peer in nodes:
+                        self.heard_of(peer)
                 case m.ManifestPart():
                     raise Wrong("it sent a manifest that was not asked for")
             if news:
@@ -347,7 +348,7 @@ class Fetching:
             self._steer(work, node, neighbour)
 
     def _take(self, work: _Work, node: str, message: m.Give | m.Patches, body: memoryview) -> None:
-        """Take in what a neighbour gave, and tell those who need not give it any more."""
+        """Store received chunks. If a piece is complete, cancel the duplicate requests for it."""
         new_bytes = work.intake.take(message, body)
         piece = message.piece
         with self._changed:
@@ -361,14 +362,14 @@ class Fetching:
             others = work.planner.arrived(node, piece, time.monotonic())
             if is_new:
                 work.intake.shared.add([piece])
-            unasked = [self._neighbours[one] for one in others]
+            unasked = [self._neighbours[peer] for peer in others]
             if not work.planner.missing:
                 self._changed.notify_all()
         for neighbour in unasked:
             neighbour.unask(piece)
 
     def _steer(self, work: _Work, node: str, neighbour: Neighbour, *, again: bool = False) -> None:
-        """Ask a neighbour for more, or leave it when it gives nothing; see `Planner.ask`."""
+        """Request more pieces from a neighbour, or disconnect a stalled one; see `Planner.ask`."""
         with self._changed:
             planner, now = work.planner, time.monotonic()
             if node not in planner.neighbours or (not again and planner.is_supplied(node)):

@@ -1,4 +1,4 @@
-"""Where what neighbours give becomes a part of the image: verified, on the disk, and shared."""
+"""Verifies the data received from neighbours, writes it, and makes it available to readers."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from blixard.images.swarm.shared import Shared
 from blixard.model.errors import BlixardError, Code
 
 MOST_ALIKE = 8
-"""Older images that are offered as the ground for patches."""
+"""The maximum number of local images that are offered as bases for patches."""
 
 
 class Intake:
-    """One image that arrives. For any number of threads, but for `close`.
+    """The receiving side of one incoming image. Thread-safe, except for `close`.
 
-    Takes what other images here have of it first.
+    The constructor first copies the chunks that other local images contain.
 
     :param is_confirmed: see `FetchOrder`.
-    :param copied: called while it does, with the bytes so far; what it raises ends that.
+    :param copied: called during that copy with the bytes copied so far; may raise to stop it.
     :raises BlixardError: as `arrive` does.
     """
 
@@ -47,22 +47,22 @@ class Intake:
         self.shared.add(piece for piece in range(count) if not missing >> piece & 1)
 
     def missing(self) -> int:
-        """The set of the pieces that are not whole."""
+        """Return the set of incomplete pieces."""
         return self.shared.pieces.touched_by(self.arriving.missing())
 
     def missing_chunks(self, piece: int) -> int:
-        """The chunks of a piece that are not here, as bits."""
+        """Return the missing chunks of a piece as a bit mask."""
         return self.arriving.lacks(self.shared.pieces.chunks_of(piece))
 
     def done_bytes(self) -> int:
-        """How much of the image is here, holes counted."""
+        """Return the bytes of the image that are present, including holes."""
         return self.manifest.size_bytes - self.arriving.missing_bytes()
 
     def take(self, message: m.Give | m.Patches, body: memoryview) -> int:
-        """Verify and store what a neighbour gave; how many bytes of that are new.
+        """Verify and store the chunks in a message; return the number of new bytes.
 
-        :raises Wrong: when it is something else than it should be.
-        :raises BlixardError: RESOURCE_EXHAUSTED when the disk is full.
+        :raises Wrong: if the data is invalid.
+        :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
         """
         if not 0 <= message.piece < self.shared.pieces.count:
             raise Wrong(f"it sent a piece {message.piece}, which there is not")
@@ -84,7 +84,7 @@ class Intake:
         return new_bytes
 
     def saved(self, message: m.Give | m.Patches, wire_bytes: int) -> float:
-        """By how many pieces' worth a message was shorter than the chunks in it."""
+        """Return the network traffic that a message saved by using patches, in units of pieces."""
         if isinstance(message, m.Give):
             return 0.0
         pieces = self.shared.pieces
@@ -92,9 +92,9 @@ class Intake:
         return (sum(map(self.manifest.length, chosen)) - wire_bytes) / pieces.bytes
 
     def close(self, why: BaseException | None = None) -> None:
-        """Let go of it. Others go on reading what they began to read.
+        """Close the incoming image. Readers that are already connected can continue.
 
-        What has arrived is kept, unless `why` it ends is that the disk is full.
+        The received data is kept, unless the error `why` reports a full disk.
         """
         self.shared.announce()
         self.shared.release()
@@ -104,6 +104,6 @@ class Intake:
 
 def _let_go(arriving: Arriving, why: BaseException | None) -> None:
     if isinstance(why, BlixardError) and why.code is Code.RESOURCE_EXHAUSTED:
-        arriving.discard()  # guests on this disk stand still until there is room
+        arriving.discard()  # guests on a full disk are paused until space is freed
     else:
         arriving.close()

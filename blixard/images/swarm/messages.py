@@ -1,7 +1,8 @@
-"""What two nodes say to each other about an image over a link: MessagePack headers. Pure.
+"""Defines the image transfer protocol. Each message is a MessagePack frame header. No I/O.
 
-The fetching side begins with `Begin`; where it asks for the manifest, `ManifestPart`s come first.
-Then it may send `Alike`, sends `Ask` and `Unask`, and gets `Give` or `Patches`, and `News`.
+The fetching side starts with `Begin`. If `Begin` requests the manifest, the serving side first
+sends `ManifestPart` messages. The fetching side may then send `Alike`, followed by `Ask` and
+`Unask`, and receives `Give` or `Patches`, and `News`.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from blixard.lanes.ports import LinkBroken
 from blixard.model.transfer import Priority
 
 Node = Annotated[str, msgspec.Meta(max_length=253)]
-"""A node's name, as far as a stranger's word for it is handed on."""
+"""A node name received from a peer. The length is limited because the name is passed on."""
 
 
 MOST_SAID = 300
-"""Characters of a stranger's reason that are handed on."""
+"""The maximum number of characters of a peer's refusal that are shown."""
 
 
 class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -27,12 +28,13 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Begin(Message, tag=0, frozen=True):
-    """The fetching side's first words.
+    """The first message of the fetching side.
 
-    :param manifest: whether it wants the manifest; else it goes on with `Ask`.
-    :param place: which of the `places` whole copies that it knows it takes this one for, so that
-        each begins with other pieces.
-    :param kinds: of manifest that it takes. Versions that know only one neither say nor hear it.
+    :param manifest: whether the manifest is requested. If not, `Ask` follows directly.
+    :param place: the serving node's index among the `places` holders that the fetching side knows,
+        so that each holder starts with different pieces.
+    :param kinds: the accepted kinds of manifest. Older versions, which support only SHA-256,
+        neither send nor read this field.
     """
 
     manifest: bool
@@ -43,10 +45,10 @@ class Begin(Message, tag=0, frozen=True):
 
 
 class ManifestPart(Message, tag=1, frozen=True):
-    """The next bytes of the packed manifest, as its body.
+    """Carries the next part of the compressed manifest in the frame body.
 
-    :param digest: the manifest's own.
-    :param total_bytes: of the packed manifest.
+    :param digest: the digest of the manifest.
+    :param total_bytes: the length of the compressed manifest.
     """
 
     digest: str
@@ -54,11 +56,11 @@ class ManifestPart(Message, tag=1, frozen=True):
 
 
 class Ask(Message, tag=2, frozen=True):
-    """What the fetching side wants, and what it has.
+    """Requests pieces, and reports the pieces that the fetching side has received.
 
-    :param pieces: each piece with the chunks it wants of it, as bits: 1 for the first chunk.
-    :param urgent: somebody waits for these very bytes: before all else.
-    :param got: pieces that are whole on the fetching side since it last said so.
+    :param pieces: pairs of a piece and a bit mask of its wanted chunks (lowest bit: first chunk).
+    :param urgent: a consumer is waiting for these bytes, so they are sent before all others.
+    :param got: the pieces that the fetching side has completed since its last report.
     """
 
     pieces: tuple[tuple[int, int], ...] = ()
@@ -67,15 +69,15 @@ class Ask(Message, tag=2, frozen=True):
 
 
 class Unask(Message, tag=3, frozen=True):
-    """Pieces that have come from elsewhere: they need not be sent if they were not yet."""
+    """Cancels the requests for pieces that have arrived from another node."""
 
     pieces: tuple[int, ...]
 
 
 class Give(Message, tag=4, frozen=True):
-    """Chunks of a piece, the body being their bytes in order.
+    """Carries chunks of one piece, concatenated in the frame body.
 
-    :param chunks: which of the piece's, as in `Ask`.
+    :param chunks: the bit mask of the included chunks, as in `Ask`.
     :param news: as in `News`.
     """
 
@@ -85,9 +87,10 @@ class Give(Message, tag=4, frozen=True):
 
 
 class News(Message, tag=5, frozen=True):
-    """More pieces that may be asked for.
+    """Announces more pieces that can be requested.
 
-    :param partly: it has more than it shows, and shows it to those who say what they got.
+    :param partly: the sender is super-seeding: it announces only some of its pieces, and announces
+        more as the reader reports received pieces in `Ask`.
     """
 
     pieces: tuple[int, ...]
@@ -95,11 +98,12 @@ class News(Message, tag=5, frozen=True):
 
 
 class Alike(Message, tag=7, frozen=True):
-    """What chunks may be given as patches against.
+    """Lists the images that the serving side may use as bases for patches.
 
-    :param images: the SHA-256s of images that the fetching side has, those most alike first.
-    :param sparing: whether patches are wanted also where the wire is fast.
-    :param packer: see `images.clusters.packer`; 0: nothing is to be packed on the fetching side.
+    :param images: the SHA-256 hashes of images that the fetching side has, most similar first.
+    :param sparing: whether to send patches even on a fast link.
+    :param packer: the zlib fingerprint (`blixard.images.clusters.packer`), or 0 if the fetching
+        side must not be asked to recompress clusters.
     """
 
     images: tuple[str, ...]
@@ -108,13 +112,15 @@ class Alike(Message, tag=7, frozen=True):
 
 
 class Part(NamedTuple):
-    """Some of the bytes of a piece, as a patch; see `images.patching`.
+    """Describes one patch, which yields part of a piece; see `blixard.images.patching`.
 
-    :param patch_bytes: how long the patch is.
-    :param references: the parts of the base that it points into; see `images.contents`.
-    :param content_bytes: what it gives.
-    :param start: where that is to be packed (see `images.clusters`), these bytes of it are meant.
-    :param stop: 0 where nothing is to be packed.
+    :param patch_bytes: the length of the patch.
+    :param references: the base image's parts that the patch refers to; see
+        `blixard.images.contents`.
+    :param content_bytes: the length of the patch's output.
+    :param start: if the output must be recompressed (see `blixard.images.clusters`), the start of
+        the wanted range within the compressed bytes.
+    :param stop: the end of that range, or 0 if the output is used as it is.
     """
 
     patch_bytes: int
@@ -125,14 +131,14 @@ class Part(NamedTuple):
 
     @property
     def length(self) -> int:
-        """The bytes of the piece that it gives."""
+        """The number of bytes that this part contributes to the piece."""
         return self.stop - self.start if self.stop else self.content_bytes
 
 
 class Patches(Message, tag=8, frozen=True):
-    """As `Give`, the body being patches that give the chunks' bytes in order.
+    """Like `Give`, but the body holds patches that yield the chunks' bytes in order.
 
-    :param base: the SHA-256 of the image that they point into; '' for none.
+    :param base: the SHA-256 of the image that the patches refer to, or '' for none.
     """
 
     piece: int
@@ -143,19 +149,19 @@ class Patches(Message, tag=8, frozen=True):
 
 
 class Refuse(Message, tag=6, frozen=True):
-    """Why nothing comes, or nothing more. The link ends."""
+    """Gives the reason why the serving side refuses or stops serving. The link then ends."""
 
     reason: str
 
     @property
     def said(self) -> str:
-        """The reason as people can be shown it, whoever gave it."""
+        """The untrusted reason as printable text of limited length."""
         cut = self.reason[:MOST_SAID]
-        return "".join(one if one.isprintable() else "?" for one in cut)
+        return "".join(character if character.isprintable() else "?" for character in cut)
 
 
 class Readers(Message, tag=9, frozen=True):
-    """Other nodes that fetch the image too: they may be asked as well."""
+    """Lists other nodes that are fetching the image and can be used as sources too."""
 
     nodes: tuple[Node, ...]
 
@@ -169,12 +175,12 @@ _from_serving = msgspec.msgpack.Decoder(FromServing)
 
 
 def encode(message: FromFetching | FromServing) -> bytes:
-    """The message as a frame's header."""
+    """Encode a message as a frame header."""
     return _encoder.encode(message)
 
 
 def from_fetching(header: bytes) -> FromFetching:
-    """What the fetching side said. :raises LinkBroken: when it is nothing it may say."""
+    """Decode a message from the fetching side. :raises LinkBroken: if the message is invalid."""
     try:
         return _from_fetching.decode(header)
     except msgspec.MsgspecError as error:
@@ -182,7 +188,7 @@ def from_fetching(header: bytes) -> FromFetching:
 
 
 def from_serving(header: bytes) -> FromServing:
-    """What the serving side said. :raises LinkBroken: when it is nothing it may say."""
+    """Decode a message from the serving side. :raises LinkBroken: if the message is invalid."""
     try:
         return _from_serving.decode(header)
     except msgspec.MsgspecError as error:

@@ -1,4 +1,4 @@
-"""A node that gives pieces, as its link is used."""
+"""Sends piece requests to one neighbour."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from blixard.lanes.ports import Link, LinkBroken
 
 
 class Neighbour:
-    """A link to a node that gives pieces, and what it was told.
+    """The sending side of the link to a neighbour. Tracks which pieces have been reported.
 
-    Any thread may use it. That the link has ended, the one that receives learns too.
+    Thread-safe. Send errors are ignored, because the receiving thread detects a broken link too.
 
-    :param shared: what is here of the image.
+    :param shared: the local state of the image.
     """
 
     def __init__(self, link: Link, shared: Shared) -> None:
@@ -26,7 +26,7 @@ class Neighbour:
         self._sending = threading.Lock()
 
     def ask(self, pieces: tuple[tuple[int, int], ...], *, urgent: bool) -> None:
-        """Ask for pieces, and say which are here by now."""
+        """Request pieces, and report the newly received pieces if the neighbour needs to know."""
         with self._sending, suppress(LinkBroken):
             got = self._shared.arrived_since(self._told) if self.wants_news else ()
             if pieces or got:
@@ -34,6 +34,6 @@ class Neighbour:
                 self.link.send(m.encode(m.Ask(pieces, urgent, got)))
 
     def unask(self, piece: int) -> None:
-        """Say that a piece need not come."""
+        """Cancel the request for a piece."""
         with suppress(LinkBroken):
             self.link.send(m.encode(m.Unask((piece,))))

@@ -1,9 +1,10 @@
-"""Which pieces a whole copy shows to whom, so that each leaves it only once. Pure.
+"""Decides which pieces a holder offers to each reader, so that it sends each piece once. No I/O.
 
-Called super-seeding in BitTorrent (BEP 16): a fetching node sees only pieces that nobody else was
-shown, and gets more as it relays them. So the copy's bandwidth is spent on each piece once, in
-shares that follow what each node passes on. What is not seen relayed in time is shown to another.
-Once all was shown, and somebody lacks some of it still, it begins anew.
+This is BitTorrent's super-seeding (BEP 16). A reader is offered only pieces that no other reader
+was offered, and is offered more as it relays them. The holder's bandwidth is thus spent once per
+piece, and is divided according to how much each reader relays. A piece that is not relayed in time
+is offered to another reader. If readers still lack pieces after all have been offered, a new round
+begins.
 """
 
 from __future__ import annotations
@@ -12,24 +13,24 @@ from blixard.images.swarm.pieces import lowest, set_of
 
 AHEAD_SECONDS = 0.5
 LEAST_AHEAD = 4
-"""Pieces shown to a node that it does not have yet."""
+"""The minimum window of pieces that a reader has been offered but has not yet received."""
 PACE_SECONDS = 0.25
 FIRST_ALLOWANCE = 8.0
 USUAL_SECONDS = 0.5
-"""What relaying takes, before it was measured."""
+"""The initial estimate of the time that relaying a piece takes."""
 PATIENCE = 4.0
 LEAST_PATIENCE_SECONDS = 1.0
 MOST_PATIENCE_SECONDS = 4.0
 SILENT_SECONDS = 3.0
-"""A reader that lacks what it was shown and says nothing for so long relays nothing now: it may be
-frozen, or its line cut. Nobody waits for it."""
+"""A reader with outstanding offers that sends nothing for this long is assumed to be frozen or
+disconnected. Such a reader is not expected to relay, and no other reader waits for it."""
 
 
 class Reader:
-    """One fetching node, as the offers see it.
+    """The super-seeding state of one fetching node.
 
-    `allowance` is how many pieces it may have that nobody else has seen yet. It grows while it
-    relays them in time, and is halved when it does not. `relays`: whether it ever relayed one.
+    `allowance` is the number of unrelayed pieces that the reader may have. It grows while the
+    reader relays in time and is halved otherwise. `relays` is true once it has relayed any piece.
     """
 
     __slots__ = (
@@ -47,9 +48,9 @@ class Reader:
 
     def __init__(self, preferred: int, now: float) -> None:
         self.has = 0
-        self.preferred = preferred  # what it is shown first
-        self.shown = 0  # in this round
-        self.rate = 0.0  # of what it was shown, in pieces a second
+        self.preferred = preferred  # the set of pieces to offer first
+        self.shown = 0  # the set of pieces offered in this round
+        self.rate = 0.0  # offered pieces received per second
         self.got = 0
         self.got_at = now
         self.heard_at = now
@@ -58,31 +59,31 @@ class Reader:
         self.relays = False
 
     def is_silent(self, now: float) -> bool:
-        """Whether it should have said something long ago."""
+        """Return whether the reader has outstanding offers and has been silent for too long."""
         return now - self.heard_at > SILENT_SECONDS and self.shown & ~self.has != 0
 
     def pace(self, pieces: int, now: float) -> None:
-        """It got so many that it was shown: measure how fast it goes, over half a second or so."""
+        """Count received offered pieces and update the rate, averaged over about half a second."""
         self.got += pieces
         if (seconds := now - self.got_at) >= PACE_SECONDS:
             self.rate += (self.got / seconds - self.rate) * 0.5
             self.got, self.got_at = 0, now
 
     def relayed(self) -> None:
-        """Somebody else has a piece that it was shown."""
+        """Increase the allowance because another reader has a piece offered to this reader."""
         self.relays = True
         self.allowance += 1.0 if self.grows_fast else 1.0 / self.allowance
 
     def was_late(self) -> None:
-        """Nobody has a piece that it was shown long ago."""
+        """Halve the allowance because a piece offered to this reader was not relayed in time."""
         self.allowance = max(1.0, self.allowance / 2)
         self.grows_fast = False
 
 
 class Offers:
-    """What the readers of one whole copy may see of it.
+    """Tracks which pieces of one complete image are offered to which readers.
 
-    :param count: how many pieces the image has.
+    :param count: the number of pieces in the image.
     """
 
     def __init__(self, count: int) -> None:
@@ -90,43 +91,43 @@ class Offers:
         self._count = count
         self._readers: dict[str, Reader] = {}
         self._shown = 0
-        self._unrelayed: dict[str, dict[int, float]] = {}  # by reader: the piece, and since when
-        self._late = 0  # not relayed in time, and not shown again yet
-        self._hoped = 0  # those of them that a node has which did relay others
-        self._round_at = 0.0  # when something was last shown
+        self._unrelayed: dict[str, dict[int, float]] = {}  # reader -> piece -> time of the offer
+        self._late = 0  # pieces not relayed in time and not yet offered again
+        self._hoped = 0  # late pieces offered to a reader that has relayed other pieces
+        self._round_at = 0.0  # the time of the last offer
         self._usual_seconds = USUAL_SECONDS
 
     def join(self, node: str, now: float, *, place: int = 0, places: int = 1) -> None:
-        """A node begins to read, and takes this copy for one of `places`."""
+        """Add a reader, which regards this node as holder number `place` of `places`."""
         preferred = sum(1 << piece for piece in range(place, self._count, places))
         self._readers[node] = Reader(preferred if places > 1 else self._all, now)
         self._unrelayed[node] = {}
 
     def leave(self, node: str) -> None:
-        """A node reads no more: what it alone had seen is shown to others."""
+        """Remove a reader. The pieces that it has not relayed can be offered to others."""
         del self._readers[node]
         for piece in self._unrelayed.pop(node):
             self._shown &= ~(1 << piece)
 
     def got(self, node: str, pieces: int, now: float) -> None:
-        """A node has these pieces, from wherever."""
+        """Record that a reader has these pieces, from any source."""
         reader = self._readers[node]
         reader.heard_at = now
         new = pieces & ~reader.has
         reader.has |= new
-        self._late &= ~(new & ~reader.shown)  # somebody relays it after all
+        self._late &= ~(new & ~reader.shown)  # these pieces were relayed after all
         self._shown |= new & ~self._late
         for name, unrelayed in self._unrelayed.items():
             if name == node:
                 continue
-            for piece in [one for one in unrelayed if new >> one & 1]:
+            for piece in [offered for offered in unrelayed if new >> offered & 1]:
                 took = now - unrelayed.pop(piece)
                 self._usual_seconds += (took - self._usual_seconds) * 0.05
                 self._readers[name].relayed()
         reader.pace((new & reader.shown).bit_count(), now)
 
     def show(self, node: str, now: float) -> list[int]:
-        """More pieces that a node may see now."""
+        """Return the pieces to offer to a reader now, and record the offers."""
         self._notice_late(now)
         reader, unrelayed = self._readers[node], self._unrelayed[node]
         on_the_way = (reader.shown & ~reader.has).bit_count()
@@ -141,7 +142,7 @@ class Offers:
             self._look_again(node, now)
         shown: list[int] = []
         while len(shown) < room and (fresh := lacked & ~self._shown):
-            fresh = fresh & ~(self._late & self._hoped) or fresh  # they may be relayed meanwhile
+            fresh = fresh & ~(self._late & self._hoped) or fresh  # those may still be relayed
             piece = lowest(fresh & reader.preferred or fresh)
             self._shown |= 1 << piece
             shown.append(piece)
@@ -155,14 +156,16 @@ class Offers:
         return shown
 
     def _is_relayed(self, node: str, now: float) -> bool:
-        """Whether somebody is there to whom a node can relay what it gets."""
-        return any(name != node and not one.is_silent(now) for name, one in self._readers.items())
+        """Return whether `node` has another responsive reader to relay pieces to."""
+        return any(
+            name != node and not reader.is_silent(now) for name, reader in self._readers.items()
+        )
 
     def _look_again(self, node: str, now: float) -> None:
-        """All was shown: find what is to be shown once more."""
+        """Make pieces available again after every piece that `node` lacks has been offered."""
         for name, reader in self._readers.items():
             if name != node and reader.allowance < FIRST_ALLOWANCE:
-                self._give_up(name, len(self._unrelayed[name]))  # it was slow, so do not wait
+                self._give_up(name, len(self._unrelayed[name]))  # do not wait for a slow reader
         if now - self._round_at > self._patience_seconds:
             self._shown = 0
             for reader in self._readers.values():
@@ -174,12 +177,12 @@ class Offers:
         return min(max(LEAST_PATIENCE_SECONDS, usual), MOST_PATIENCE_SECONDS)
 
     def _notice_late(self, now: float) -> None:
-        """Let others see what was not relayed in time."""
+        """Make the pieces that were not relayed in time available to other readers."""
         usual = self._patience_seconds
         for node, unrelayed in self._unrelayed.items():
             patience = min(usual, SILENT_SECONDS) if self._readers[node].is_silent(now) else usual
             late = 0
-            for shown_at in unrelayed.values():  # the first is the oldest
+            for shown_at in unrelayed.values():  # oldest first
                 if now - shown_at <= patience:
                     break
                 late += 1
@@ -189,7 +192,7 @@ class Offers:
                     self._readers[node].was_late()
 
     def _give_up(self, node: str, count: int) -> None:
-        """Let others see the first pieces that a node did not relay."""
+        """Make a reader's `count` oldest unrelayed pieces available to other readers."""
         unrelayed = self._unrelayed[node]
         for piece in list(unrelayed)[:count]:
             del unrelayed[piece]

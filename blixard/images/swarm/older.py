@@ -1,4 +1,4 @@
-"""Older versions of images, against which patches are made for those who have them too."""
+"""Indexes older versions of images as patch bases for readers that have the same version."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from blixard.images.swarm.shared import Shared
 from blixard.model.errors import BlixardError
 
 LEARN_SECONDS = 4.0
-"""How long a reader waits at most for each piece until it is known where the older version has
-what. Much less than a reader's patience."""
+"""The longest that each piece waits for the index to be built. This is far below the time after
+which a reader disconnects."""
 
 MOST_LEARNED_BYTES = 4 << 30
-"""Of an older version with more than that, what comes first is looked at alone."""
+"""Only the first this many bytes of an older version's data are indexed."""
 
 
 class Older:
-    """An image that others are given newer versions of; a thread learns where it has what.
+    """A base image for patches. A background thread builds its similarity index.
 
-    :param shared: held for this, and released by `close`.
-    :raises OSError: from the disk.
+    :param shared: the image, with a reference that `close` releases.
+    :raises OSError: on a disk error.
     """
 
     def __init__(self, shared: Shared) -> None:
@@ -37,19 +37,19 @@ class Older:
         self._thread.start()
 
     def wait(self) -> None:
-        """Let it be learned first where things are; not for long."""
+        """Wait up to `LEARN_SECONDS` for the index to be complete."""
         self._learned.wait(LEARN_SECONDS)
 
     def patch(self, content: bytes) -> tuple[tuple[int, ...], bytes]:
-        """The parts of it that a patch for some content points into, and the patch.
+        """Return the numbers of the referenced parts and the patch that yields `content`.
 
-        :raises OSError: from the disk.
+        :raises OSError: on a disk error.
         """
         references = self._likeness.like(content)
         return references, make_patch(content, b"".join(map(self._contents.read, references)))
 
     def close(self) -> None:
-        """Learn no more."""
+        """Stop indexing and release the image."""
         self._closed = True
         self._thread.join()
         self.shared.release()
@@ -61,15 +61,15 @@ class Older:
                     break
                 self._likeness.add(number, self._contents.read(number))
         except OSError:
-            pass  # what is known so far is of use
+            pass  # a partial index is still useful
         finally:
             self._learned.set()
 
 
 class Olders:
-    """The image that newer versions were given of last, with what is known of it.
+    """Caches the most recently used base image and its index.
 
-    :param open_image: gives a stored image, held; raises BlixardError where there is none.
+    :param open_image: returns a stored image with a reference held, or raises BlixardError.
     """
 
     def __init__(self, open_image: Callable[[str], Shared]) -> None:
@@ -79,7 +79,7 @@ class Olders:
         self._closed = False
 
     def get(self, images: tuple[str, ...]) -> Older | None:
-        """One of these images; whoever gets it releases its `Older.shared`."""
+        """Return one of `images`, or None if none is usable. The caller releases `Older.shared`."""
         with self._lock:
             if self._closed:
                 return None
@@ -88,11 +88,11 @@ class Olders:
                     try:
                         shared = self._open_image(sha256)
                     except BlixardError:
-                        continue  # not here, or damaged
+                        continue  # absent or damaged
                     self._forget()
                     try:
                         self._last = Older(shared)
-                    except OSError:  # its disk fails
+                    except OSError:  # the image cannot be read
                         shared.release()
                         continue
                     break
@@ -102,7 +102,7 @@ class Olders:
             return self._last
 
     def close(self) -> None:
-        """Forget it, and learn of no other."""
+        """Release the cached image and refuse further requests."""
         with self._lock:
             self._closed = True
             self._forget()

@@ -1,4 +1,4 @@
-"""Patches that came over a narrow wire, turned into the chunks that they are for."""
+"""Applies the patches received over a slow link to reconstruct chunks."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from blixard.lanes.ports import LinkBroken
 from blixard.model.errors import BlixardError
 
 _LEAST_PART_BYTES = 512
-"""What each part of a piece has on average at least, so that few bytes do not take hours."""
+"""The minimum average part size, so that a short message cannot cause hours of work."""
 
 
 class Patched:
-    """Turns patches into chunks again, for one image that is fetched.
+    """Reconstructs chunks from patches for one incoming image.
 
-    `is_used` says whether patches have come: then the wire is narrow, also when it is new.
-    `packer` is what `messages.Alike` has.
+    `is_used` is true once any patch has arrived. The network is then known to be slow, so new links
+    request patches from the start. `packer` is the zlib fingerprint to send in `Alike`.
 
-    :param alike: stored images that patches may point into.
+    :param alike: the stored images that patches may refer to.
     """
 
     def __init__(self, root: Path, manifest: Manifest, alike: Sequence[str]) -> None:
@@ -40,12 +40,12 @@ class Patched:
         self._pool = workers()
 
     def chunks(self, chosen: Sequence[int], message: m.Patches, body: memoryview) -> bytes:
-        """The chunks that are in a message, verified.
+        """Return the verified chunks of a message, concatenated.
 
-        :param chosen: their numbers.
-        :raises BadPatch: when the peer sent something else.
-        :raises LinkBroken: when it may be this node that is to blame: its older image is not what
-            it was, or it packs otherwise. Nothing more is asked for on that ground.
+        :param chosen: the indexes of the chunks.
+        :raises BadPatch: if the peer sent invalid data.
+        :raises LinkBroken: if this node may be at fault, because its base image is damaged or its
+            zlib compresses differently. That base, or recompression, is not offered again.
         """
         expected = sum(map(self._manifest.length, chosen))
         if sum(part.length for part in message.parts) != expected:
@@ -62,7 +62,7 @@ class Patched:
         return whole
 
     def close(self) -> None:
-        """Close the older images."""
+        """Close the base images."""
         self._pool.shutdown()
         for stored, _ in self._opened.values():
             stored.close()
@@ -117,7 +117,7 @@ class Patched:
             return self._opened[base][1]
 
     def _check(self, message: m.Patches) -> None:
-        """See whose fault it is. :raises LinkBroken: when it may be this node's."""
+        """Raise LinkBroken if this node, not the peer, may have caused a patch to fail."""
         if self.packer and any(part.stop for part in message.parts):
             self.packer = 0
             raise LinkBroken("what is in this image is packed otherwise on this node")
@@ -128,5 +128,5 @@ class Patched:
                     raise self._lost(message.base, f"part {number} may have another content now")
 
     def _lost(self, base: str, why: str) -> LinkBroken:
-        self.alike = tuple(one for one in self.alike if one != base)
+        self.alike = tuple(sha256 for sha256 in self.alike if sha256 != base)
         return LinkBroken(f"image {base} on this node is of no use for patches: {why}")

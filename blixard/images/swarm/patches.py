@@ -1,4 +1,4 @@
-"""Pieces that go over a narrow wire as patches, for one reader."""
+"""Encodes pieces as patches for a reader on a slow link."""
 
 from __future__ import annotations
 
@@ -14,22 +14,23 @@ from blixard.images.swarm.wire import Wire
 from blixard.lanes.ports import Taken
 
 NARROW_BYTES_PER_SECOND = 40_000_000
-"""What a core makes patches for is about that: a faster wire takes whole chunks sooner."""
+"""About the patching throughput of one core. On a faster link, plain chunks arrive sooner."""
 
 UNPACKED_BYTES_PER_SECOND = 20_000_000
-"""Where the wire carries no more, what is compressed is given as patches for what is in it: the
-reader packs that again, which takes longer than all else."""
+"""Compressed images are sent as patches of their decompressed clusters only below this link speed,
+because the reader has to recompress the clusters, which is the slowest step."""
 
 _WORTHWHILE = 0.95
 _MOST_LEFT_OUT = 15
-"""After a piece that patches did not make smaller, such as one that is compressed already, some are
-sent whole without trying: twice as many each time, up to this."""
+"""After a piece that patching did not shrink, such as compressed data, some pieces are sent without
+trying. That number doubles each time, up to this limit."""
 
 
 class Patcher:
-    """Decides for one reader whether it gets patches, and makes them.
+    """Decides whether one reader gets patches, and creates them.
 
-    :param older_of: gives an image that is here too out of some, held; None when none is.
+    :param older_of: returns one of the given images with a reference held, or None if this node
+        has none of them.
     """
 
     def __init__(self, shared: Shared, older_of: Callable[[tuple[str, ...]], Older | None]) -> None:
@@ -46,21 +47,21 @@ class Patcher:
         self._pool = workers()
 
     def heard(self, message: m.Alike) -> None:
-        """The reader said what it has."""
+        """Record the reader's base images and preferences."""
         self._alike = message.images
         self._can_pack = message.packer == packer()
         self._is_sparing = message.sparing
 
     def judge(self, taken: Taken) -> None:
-        """See what the wire takes; to be called before each piece."""
+        """Update the estimate of the link speed. Call this before each piece."""
         self._wire.judge(taken)
 
     def make(
         self, piece: int, chunks: int, data: memoryview, news: tuple[int, ...]
     ) -> tuple[m.Patches, bytes] | None:
-        """Chunks of a piece as patches; None where they are better sent whole.
+        """Encode chunks of a piece as patches; return None if plain chunks are better.
 
-        :raises OSError: from the disk.
+        :raises OSError: on a disk error.
         """
         if not self._carries_at_most(NARROW_BYTES_PER_SECOND):
             return None
@@ -84,7 +85,7 @@ class Patcher:
         return m.Patches(piece, chunks, base, tuple(part for part, _ in made), news), body
 
     def close(self) -> None:
-        """The reader is gone."""
+        """Stop the worker threads and release the base image."""
         self._pool.shutdown()
         if self._older is not None:
             self._older.shared.release()
@@ -93,7 +94,7 @@ class Patcher:
         return self._is_sparing or self._wire.bytes_per_second < bytes_per_second
 
     def _open_older(self) -> None:
-        """Take an image that the reader has; see whether it can pack what is in the new one."""
+        """Open a base image that the reader has, and check whether recompression can be used."""
         self._older, self._alike = self._older_of(self._alike), ()
         if self._older is not None and self._can_pack and self._shared.shows_partly:
             clusters = find_clusters(self._shared.fileno(), self._shared.manifest.size_bytes)
@@ -101,7 +102,7 @@ class Patcher:
                 self._clusters = clusters
 
     def _slices(self, piece: int, chunks: int, data: memoryview) -> Iterator[Slice]:
-        """The bytes of some chunks, as they are best made into patches."""
+        """Split the data into the units of patching: compressed clusters, or else chunks."""
         manifest, start = self._shared.manifest, 0
         for first, length in self._shared.runs(piece, chunks):
             run, start = data[start : start + length], start + length
@@ -111,15 +112,17 @@ class Patcher:
                 for at in range(0, length, manifest.chunk_bytes):
                     yield Slice(run[at : at + manifest.chunk_bytes])
 
-    def _patch(self, one: Slice) -> tuple[m.Part, bytes]:
-        """A slice as a patch for its content, unless its bytes as they are take less."""
-        if one.content is not None and self._older is not None:
-            references, patch = self._older.patch(one.content)
-            if len(patch) < len(one.data):
-                stop = one.start + len(one.data)
-                return m.Part(len(patch), references, len(one.content), one.start, stop), patch
-        data = bytes(one.data)
-        if one.content is not None or self._older is None:
+    def _patch(self, file_slice: Slice) -> tuple[m.Part, bytes]:
+        """Patch a slice's decompressed content, unless the slice's own bytes are smaller."""
+        if file_slice.content is not None and self._older is not None:
+            references, patch = self._older.patch(file_slice.content)
+            if len(patch) < len(file_slice.data):
+                stop = file_slice.start + len(file_slice.data)
+                return m.Part(
+                    len(patch), references, len(file_slice.content), file_slice.start, stop
+                ), patch
+        data = bytes(file_slice.data)
+        if file_slice.content is not None or self._older is None:
             references, patch = (), make_patch(data)
         else:
             references, patch = self._older.patch(data)

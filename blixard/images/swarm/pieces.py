@@ -1,10 +1,10 @@
-"""The parts in which an image goes from node to node, and sets of them. Pure.
+"""Divides an image into pieces, the unit of transfer, and represents sets of pieces. No I/O.
 
-A piece is some chunks in a row: what is asked for, sent and announced in one go, while the chunk is
-what is verified. How many chunks it has follows from the image alone, so all nodes agree.
+A piece is a run of chunks that is requested, sent and announced together. The chunk remains the
+unit of verification. The piece size depends only on the image, so all nodes agree on it.
 
-A set of pieces is an integer: bit n says whether piece n is in it. Python adds, compares and cuts
-such sets at memory speed, whatever the size of the image.
+A set of pieces is an integer in which bit n is set if piece n is a member. Python's integer
+operations then work on entire sets at memory speed, even for large images.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from blixard.images.ports import FetchOrder
 from blixard.lanes.ports import MAX_BODY_BYTES
 
 WANTED_PIECES = 2048
-"""Pieces get longer where an image has more than these: fewer would hold up who relays them."""
+"""The piece size grows if an image has more pieces than this. Fewer pieces would delay relaying."""
 
 
 class Pieces:
-    """How the chunks of one image lie in its pieces.
+    """Maps the chunks of one image to pieces.
 
-    :param per_piece: chunks in each piece but the last.
+    :param per_piece: the number of chunks in each piece except the last.
     """
 
     def __init__(self, manifest: Manifest) -> None:
@@ -36,23 +36,23 @@ class Pieces:
         self.bytes = per_piece * manifest.chunk_bytes
 
     def chunks_of(self, piece: int) -> range:
-        """The chunks of a piece."""
+        """Return the chunk indexes of a piece."""
         start = piece * self.per_piece
         return range(start, min(start + self.per_piece, self.chunks))
 
     def chosen(self, piece: int, chunks: int) -> list[int]:
-        """Some chunks of a piece, which are given as bits: 1 for its first."""
+        """Return the chunk indexes that a bit mask selects in a piece (lowest bit: first chunk)."""
         return [chunk for at, chunk in enumerate(self.chunks_of(piece)) if chunks >> at & 1]
 
     def touched_by(self, chunks: Iterable[int]) -> int:
-        """The set of the pieces that have at least one of the chunks."""
+        """Return the set of the pieces that contain at least one of the chunks."""
         return set_of({chunk // self.per_piece for chunk in chunks}, self.count)
 
 
 def set_of(pieces: Iterable[int], count: int) -> int:
-    """The set of these pieces.
+    """Return the set that contains the given pieces.
 
-    :param count: of all pieces; larger numbers, which a stranger may name, are left out.
+    :param count: the total number of pieces. Out-of-range numbers from a peer are ignored.
     """
     bits = bytearray(-(-count // 8))
     for piece in pieces:
@@ -62,14 +62,14 @@ def set_of(pieces: Iterable[int], count: int) -> int:
 
 
 def lowest(pieces: int) -> int:
-    """The first piece of a set that is not empty."""
+    """Return the first piece of a non-empty set."""
     return (pieces & -pieces).bit_length() - 1
 
 
 def own_share(node: str, order: FetchOrder, count: int) -> int:
-    """The pieces that a node is to bring from afar: those near it that fetch them too have others.
+    """Return the pieces that `node` fetches from distant nodes. Nearby nodes fetch the rest.
 
-    :param count: of all pieces.
+    :param count: the total number of pieces.
     """
     sharing = sorted(({*order.near} & {*order.others}) | {node})
     return set_of(range(sharing.index(node), count, len(sharing)), count)

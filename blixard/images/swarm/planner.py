@@ -1,9 +1,9 @@
-"""What to ask of whom, so that an image is here soon: the fetching side's decisions. Pure.
+"""Decides which pieces to request from which neighbour, to fetch an image quickly. No I/O.
 
-Each neighbour has a few pieces on the way at a time, as many as it gives in `AHEAD_SECONDS`: so a
-faster one is asked for more. The rarest pieces go first, because whoever has them is the only one
-they can be relayed by. Where nothing new is left to ask for, what takes too long elsewhere is asked
-for once more; the first answer counts.
+Each neighbour has as many outstanding requests as it can serve in `AHEAD_SECONDS`, so a faster
+neighbour gets more requests. The rarest pieces come first, because the fewest nodes can relay
+them. When no unrequested piece is left, overdue pieces are also requested from another neighbour,
+and the first answer is used.
 """
 
 from __future__ import annotations
@@ -13,60 +13,61 @@ from blixard.images.swarm.pieces import lowest
 from blixard.images.swarm.rarity import Rarity
 
 AHEAD_SECONDS = 0.5
-"""How long a neighbour is kept busy by what was asked of it."""
+"""The amount of work, in seconds, to keep outstanding at each neighbour."""
 MOST_AHEAD = 64
-"""Pieces that one neighbour is asked for at a time."""
+"""The maximum number of outstanding requests per neighbour."""
 SUPPLIED = 0.75
-"""The part of them that may be left before it is asked for more."""
+"""A neighbour's request window is refilled when at most this fraction of it is outstanding."""
 PATIENCE = 3.0
-"""A piece that takes so many times the usual is asked for elsewhere too."""
+"""A piece is overdue after this multiple of the usual latency."""
 LEAST_PATIENCE_SECONDS = 0.5
 SILENT_SECONDS = 3.0
-"""A neighbour that owes something and gave nothing for so long is silent, unless it is a slow one:
-it may be frozen, or its line cut. What it owes may be asked of others, and it is asked for no more
-than one piece."""
+"""A neighbour with outstanding requests that sends nothing for this long is considered silent: it
+may be frozen or disconnected. Its pieces may then be requested from others, and its request window
+shrinks to one piece. A slow neighbour gets more time; see `SILENT_PIECES`."""
 SILENT_PIECES = 4.0
-"""A slow one may take as long as it took for so many pieces."""
+"""A slow neighbour becomes silent only after the time that it needs for this many pieces."""
 FIRST_SECONDS = 5.0
-"""What the first piece of a neighbour may take."""
+"""The time allowed for a neighbour's first piece."""
 USUAL_SECONDS = 1.0
-"""What a piece takes from being asked for to being here, before it was measured."""
+"""The initial estimate of the latency from requesting a piece to receiving it."""
 NEARBY_SECONDS = 2.0
-"""So long without anything from near neighbours, and all is brought from afar that can be."""
+"""After this long without data from nearby neighbours, any piece is fetched from distant ones."""
 SPREAD = 256
-"""Among so many pieces in a row each node takes another one first, to have something to swap. Who
-shows to each node other pieces is asked for them in order."""
+"""Each node picks at random within a window of this many pieces, so that nodes have different
+pieces to exchange. A super-seeding neighbour is asked for its pieces in order."""
 
 
 class Neighbour:
-    """One node that gives pieces, as the planner sees it."""
+    """The planner's state for one neighbour."""
 
     __slots__ = ("asked", "chooses", "has", "heard_at", "is_far", "is_silent", "rate")
 
     def __init__(self, now: float, *, is_far: bool) -> None:
         self.is_far = is_far
-        self.chooses = False  # it shows to each node other pieces
+        self.chooses = False  # whether the neighbour is super-seeding
         self.has = 0
-        self.asked: dict[int, float] = {}  # piece: when
-        self.rate = 0.0  # pieces a second
-        self.heard_at = now  # when it last gave something, or was asked while nothing was due
+        self.asked: dict[int, float] = {}  # piece -> time of the request
+        self.rate = 0.0  # pieces per second
+        self.heard_at = now  # the last delivery, or the last request made while none was pending
         self.is_silent = False
 
     @property
     def patience(self) -> float:
-        """How long it may give nothing, in seconds."""
+        """The seconds without a delivery after which the neighbour is considered silent."""
         return max(SILENT_SECONDS, SILENT_PIECES / self.rate) if self.rate else FIRST_SECONDS
 
 
 class Planner:
-    """The fetching side of one image. Times are seconds of any clock that never goes back.
+    """Schedules the piece requests for one image. Times are seconds on a monotonic clock.
 
-    :param missing: the set of pieces that are to be had.
-    :param salt: another number on each node, so that neighbours do not all ask for the same.
-    :param allowance: what may be asked for in all.
-    :param own: the pieces that this node is to bring from afar, when others near it fetch them too.
-    :param probes: whether each neighbour's first piece comes alone: from it that one learns what
-        the wire carries, before it decides how to send the others.
+    :param missing: the set of pieces to fetch.
+    :param salt: a random seed that differs by node, so that nodes request different pieces.
+    :param allowance: the rate limit over all neighbours.
+    :param own: the pieces that this node fetches from distant nodes while nearby nodes fetch the
+        rest.
+    :param probes: request only one piece from a neighbour at first. The neighbour measures the
+        link with that piece before it decides whether to send the others as patches.
     """
 
     def __init__(
@@ -80,48 +81,48 @@ class Planner:
     ) -> None:
         self._own = own
         self._probes = probes
-        self._nearby_at = 0.0  # when near neighbours were last of use
+        self._nearby_at = 0.0  # when a nearby neighbour last delivered a piece
         self._allowance = allowance or Allowance(None, 0.0)
         self.missing = missing
         self.urgent = 0
         self.neighbours: dict[str, Neighbour] = {}
         self._asked = 0
-        self._stuck = 0  # what was asked of silent neighbours alone
+        self._stuck = 0  # pieces requested only from silent neighbours
         self._rarity = Rarity()
         self._salt = salt
         self._usual_seconds = USUAL_SECONDS
 
     def join(self, node: str, now: float, *, is_far: bool = False) -> None:
-        """A neighbour gives what it will say that it has.
+        """Add a neighbour. Its pieces are reported later through `offered`.
 
-        :param is_far: whether others near this node may bring the same from there.
+        :param is_far: the neighbour is distant, so nearby nodes share the fetching from it.
         """
         if not self.neighbours:
             self._nearby_at = now
         self.neighbours[node] = Neighbour(now, is_far=is_far)
 
     def leave(self, node: str) -> None:
-        """A neighbour gives nothing more: what was asked of it is asked of others."""
+        """Remove a neighbour. Its outstanding pieces can be requested from others."""
         gone = self.neighbours.pop(node)
         self._rarity.remove(gone.has)
         for piece in gone.asked:
             self._settle(piece)
 
     def offered(self, node: str, pieces: int) -> None:
-        """A neighbour has these pieces."""
+        """Record that a neighbour has these pieces."""
         neighbour = self.neighbours[node]
         new = pieces & ~neighbour.has
         neighbour.has |= new
         self._rarity.add(new)
 
     def hurry(self, pieces: int) -> None:
-        """Somebody waits for these: they go before all others."""
+        """Mark pieces as urgent, so that they are requested before all others."""
         self.urgent |= pieces & self.missing
 
     def ask(self, node: str, now: float, *, again: bool = False) -> list[int]:
-        """What to ask of a neighbour now; it counts as asked for.
+        """Return the pieces to request from a neighbour now, and record them as requested.
 
-        :param again: whether to ask for what is on its way from others, when that takes too long.
+        :param again: also detect silent neighbours and request pieces that are overdue elsewhere.
         """
         neighbour = self.neighbours[node]
         if again:
@@ -150,8 +151,9 @@ class Planner:
         return chosen
 
     def is_supplied(self, node: str) -> bool:
-        """Whether a neighbour has enough to do, and more that it may be asked for later: to ask for
-        each piece alone costs time.
+        """Return whether the next request can be delayed, because batched requests are cheaper.
+
+        That is so if the neighbour is busy and has more unrequested pieces, none of them urgent.
         """
         neighbour = self.neighbours[node]
         fresh = neighbour.has & self.missing & ~self._asked
@@ -159,17 +161,17 @@ class Planner:
         return is_busy and fresh > 0 and not fresh & self.urgent
 
     def _ahead(self, neighbour: Neighbour) -> int:
-        """How many pieces a neighbour is to be asked for at a time."""
+        """Return a neighbour's request window: the number of requests to keep outstanding."""
         if neighbour.is_silent or (self._probes and not neighbour.rate):
             return 1
         return min(MOST_AHEAD, 2 + int(neighbour.rate * AHEAD_SECONDS))
 
     def saved(self, pieces: float) -> None:
-        """What came took fewer bytes than pieces have: more may be asked for."""
+        """Refund the rate limit for traffic that patches have saved, in units of pieces."""
         self._allowance.give_back(pieces)
 
     def arrived(self, node: str, piece: int, now: float) -> list[str]:
-        """A neighbour gave all that was missing of a piece. Who else was asked for it."""
+        """Record a completed piece; return the other neighbours that it was requested from."""
         neighbour = self.neighbours[node]
         if not neighbour.is_far:
             self._nearby_at = now
@@ -191,21 +193,21 @@ class Planner:
         return others
 
     def chooses(self, node: str) -> None:
-        """A neighbour shows each piece to one node: nobody else near this one would bring it."""
+        """Mark a neighbour as super-seeding, so that no nearby node is offered the same pieces."""
         self.neighbours[node].chooses = True
 
     @property
     def has_hope(self) -> bool:
-        """Whether somebody has something that is missing."""
+        """Whether any neighbour offers a missing piece."""
         return any(self.missing & neighbour.has for neighbour in self.neighbours.values())
 
     def silent_since(self, node: str) -> float | None:
-        """Since when a neighbour has not given what was asked of it; None: nothing is due."""
+        """Return since when a neighbour has delivered nothing, or None if nothing is requested."""
         neighbour = self.neighbours[node]
         return neighbour.heard_at if neighbour.asked else None
 
     def _choose(self, fresh: int, room: int, spread: int) -> list[int]:
-        """Urgent ones, then the rarest; nearly in order, which lets them be hashed behind."""
+        """Choose urgent pieces, then the rarest, roughly in order so that hashing can keep up."""
         chosen: list[int] = []
         while fresh and len(chosen) < room:
             among = fresh & self.urgent or self._rarity.rarest(fresh)
@@ -217,14 +219,14 @@ class Planner:
         return chosen
 
     def _draw(self, among: int, spread: int) -> int:
-        """One of the first pieces of a set, drawn from so many numbers in a row."""
+        """Pick a pseudo-random piece of a set, within about `spread` of the set's first piece."""
         first = lowest(among)
         self._salt = (self._salt * 1_103_515_245 + 12_345) % 2**31
         skipped = first + (self._salt >> 8) % min(spread, among.bit_length() - first)
         return skipped + lowest(among >> skipped)
 
     def _overdue(self, neighbour: Neighbour, wanted: int, now: float) -> list[int]:
-        """One piece that has been on the way from somebody else for too long."""
+        """Return the oldest piece that is overdue at another neighbour, or an empty list."""
         patience = max(LEAST_PATIENCE_SECONDS, PATIENCE * self._usual_seconds)
         late = [
             (asked_at, piece)
@@ -236,7 +238,7 @@ class Planner:
         return [min(late)[1]] if late else []
 
     def _pace(self, neighbour: Neighbour, asked_at: float | None, now: float) -> None:
-        """Take note of how fast pieces come."""
+        """Update the neighbour's delivery rate and the usual latency."""
         since_last = max(now - neighbour.heard_at, 1e-4)
         neighbour.heard_at = now
         neighbour.rate += (1 / since_last - neighbour.rate) * min(0.2, since_last)
@@ -244,7 +246,7 @@ class Planner:
             self._usual_seconds += (now - asked_at - self._usual_seconds) * 0.1
 
     def _notice_silent(self, now: float) -> None:
-        """Let others be asked for what was asked of those who give nothing."""
+        """Mark silent neighbours, so that their pieces can be requested from others."""
         for neighbour in self.neighbours.values():
             is_late = now - neighbour.heard_at > neighbour.patience
             if is_late and neighbour.asked and not neighbour.is_silent:
@@ -253,8 +255,12 @@ class Planner:
                     self._settle(piece)
 
     def _settle(self, piece: int) -> None:
-        """Take note of who is asked for a piece: somebody, only those who are silent, or nobody."""
+        """Recompute whether a piece is requested, and whether only from silent neighbours."""
         bit = 1 << piece
-        asked = [one.is_silent for one in self.neighbours.values() if piece in one.asked]
+        asked = [
+            neighbour.is_silent
+            for neighbour in self.neighbours.values()
+            if piece in neighbour.asked
+        ]
         self._asked = self._asked | bit if asked else self._asked & ~bit
         self._stuck = self._stuck | bit if asked and all(asked) else self._stuck & ~bit

@@ -1,4 +1,4 @@
-"""Who goes first on a line that all readers of a node share. Pure."""
+"""Prioritises the transfers that share a node's outgoing bandwidth. No I/O."""
 
 from __future__ import annotations
 
@@ -8,28 +8,28 @@ from blixard.model.transfer import Priority
 
 _RANKS = {priority: rank for rank, priority in enumerate(Priority, 1)}
 URGENT = 0
-"""The rank of bytes that somebody waits for."""
+"""The rank of urgent requests, for which a consumer is waiting."""
 QUIET_SECONDS = 0.2
-"""After this without something more urgent, the next may go."""
+"""A transfer may send once no higher-priority transfer has sent for this long."""
 MOST_SECONDS = 1.0
-"""Nobody waits longer than this for each piece, so nobody is starved."""
+"""The maximum delay per piece, which prevents starvation."""
 
 
 def rank_of(priority: Priority) -> int:
-    """The rank of a transfer: less goes first."""
+    """Return the rank of a priority. A lower rank goes first."""
     return _RANKS[priority]
 
 
 class Precedence:
-    """When each rank last sent something. Times are seconds of any clock that never goes back."""
+    """Tracks when each rank last sent data. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
         self._sent_at = [-math.inf] * (len(_RANKS) + 1)
 
     def pause(self, rank: int, since: float, now: float) -> float:
-        """How long to wait still before sending; 0: go on.
+        """Return how much longer to wait before sending, or 0 to send now.
 
-        :param since: when this piece began to wait.
+        :param since: the time at which this piece began to wait.
         """
         free_at = min(
             max(self._sent_at[:rank], default=-math.inf) + QUIET_SECONDS, since + MOST_SECONDS
@@ -37,5 +37,5 @@ class Precedence:
         return max(0.0, free_at - now)
 
     def sends(self, rank: int, now: float) -> None:
-        """Something of this rank goes now."""
+        """Record that a piece of this rank is being sent."""
         self._sent_at[rank] = now

@@ -1,4 +1,4 @@
-"""How a transfer stands, in the words that people and other nodes are told."""
+"""Measures the progress of a fetch and reports it as `Transfer` values."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ SMOOTHING_SECONDS = 3.0
 
 
 class Rate:
-    """Bytes a second, smoothed over some seconds."""
+    """A rate in bytes per second, smoothed over `SMOOTHING_SECONDS`."""
 
     def __init__(self) -> None:
         self.total = 0
@@ -19,14 +19,14 @@ class Rate:
         self._counted = 0
 
     def advance(self, seconds: float) -> None:
-        """So much time has passed since the last call."""
+        """Update the rate, given the time since the last call."""
         now = (self.total - self._counted) / seconds
         self.per_second += (now - self.per_second) * min(1.0, seconds / SMOOTHING_SECONDS)
         self._counted = self.total
 
 
 class Progress:
-    """Counts what arrives, and makes the `Transfer`s that are reported."""
+    """Counts the received bytes per source and builds the `Transfer` reports."""
 
     def __init__(self, order: FetchOrder, node: str) -> None:
         self.phase = TransferPhase.WAITING
@@ -41,18 +41,18 @@ class Progress:
         self._advanced_at = time.monotonic()
 
     def met(self, node: str, carrier: Carrier) -> None:
-        """There is a link to a node."""
+        """Record the carrier of a new link to a node."""
         self._carriers[node] = carrier
 
     def received(self, node: str, wire_bytes: int) -> None:
-        """Bytes of the image came from a node, and are verified."""
+        """Count verified bytes received from a node."""
         self._all.total += wire_bytes
         self._sources.setdefault(node, Rate()).total += wire_bytes
 
     def transfer(self, problems: dict[str, str], problem: str = "") -> Transfer:
-        """How it stands now.
+        """Return the current progress.
 
-        :param problems: why nothing is taken from a node, by its name.
+        :param problems: by node name, the reason why that node is not delivering.
         """
         now = time.monotonic()
         if (seconds := now - self._advanced_at) >= 0.1:

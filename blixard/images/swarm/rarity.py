@@ -1,19 +1,19 @@
-"""How many neighbours have each piece, counted for all pieces at once. Pure."""
+"""Counts how many neighbours have each piece, for all pieces at once. No I/O."""
 
 from __future__ import annotations
 
 
 class Rarity:
-    """The count of every piece, kept in planes: plane k is the set of pieces with digit k set.
+    """Per-piece counters stored as bit planes: plane k is the set of pieces with count bit k set.
 
-    To count a set in or out takes a few operations on integers, whatever is in it.
+    Adding or removing a set takes a few integer operations, regardless of its number of pieces.
     """
 
     def __init__(self) -> None:
         self._planes: list[int] = []
 
     def add(self, pieces: int) -> None:
-        """One more neighbour has these."""
+        """Increment the count of each piece in the set."""
         for at, plane in enumerate(self._planes):
             if not pieces:
                 return
@@ -23,7 +23,7 @@ class Rarity:
             self._planes.append(pieces)
 
     def remove(self, pieces: int) -> None:
-        """One neighbour fewer has these, each of which one had."""
+        """Decrement the count of each piece in the set. Each count must be at least 1."""
         for at, plane in enumerate(self._planes):
             if not pieces:
                 return
@@ -31,7 +31,7 @@ class Rarity:
             pieces &= changed
 
     def rarest(self, among: int) -> int:
-        """Those of a set that the fewest neighbours have."""
+        """Return the subset of `among` that the fewest neighbours have."""
         for plane in reversed(self._planes):
             if fewer := among & ~plane:
                 among = fewer

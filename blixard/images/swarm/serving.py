@@ -1,4 +1,4 @@
-"""Giving an image to one other node over a link. Blocking."""
+"""Serves an image to one reader over a link. Blocking."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from blixard.lanes.ports import Link, LinkBroken
 
 MOST_ASKED = 10_000
 LOOK_SECONDS = 0.5
-"""How often there may be news that nobody tells of: what others have not relayed in time."""
+"""The polling interval for offers that no event signals, such as pieces not relayed in time."""
 
 
 class Serving:
-    """One reader's conversation: one thread listens, another answers.
+    """The session with one reader. One thread receives requests and another sends pieces.
 
-    :param reader: a name that no other reader of the image has.
-    :param precedence: that of all readers of this node.
+    :param reader: a name that is unique among the readers of the image.
+    :param precedence: the priority state shared by all readers of this node.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class Serving:
         self._ended = False
 
     def run(self, begin: m.Begin) -> None:
-        """Serve until the reader has enough. :raises LinkBroken: when the link ended otherwise."""
+        """Serve until the reader closes the link. :raises LinkBroken: if the link breaks."""
         self._rank = rank_of(begin.priority)
         if not self._shared.join(
             self._reader, self._link.peer, begin.place, begin.places, self._wake
@@ -76,7 +76,9 @@ class Serving:
             case m.Unask():
                 with self._changed:
                     dropped = set(message.pieces)
-                    self._asked = deque(one for one in self._asked if one[0] not in dropped)
+                    self._asked = deque(
+                        request for request in self._asked if request[0] not in dropped
+                    )
             case m.Alike():
                 self._patcher.heard(message)
             case m.Begin():
@@ -98,14 +100,14 @@ class Serving:
                 elif news:
                     self._link.send(m.encode(m.News(news)))
         except LinkBroken:
-            pass  # whoever listens learns of it too
+            pass  # the receiving thread detects the broken link too
         except OSError as error:
             refuse(self._link, f"its disk fails: {error}")
         finally:
             self._link.close()
 
     def _introduce(self) -> None:
-        """Let the reader know of others, whom it may ask too."""
+        """Tell the reader about other readers, which it can fetch from too."""
         if nodes := self._shared.nodes_since(self._introduced):
             self._introduced += len(nodes)
             if others := tuple(node for node in nodes if node != self._link.peer):
@@ -117,7 +119,7 @@ class Serving:
         return news
 
     def _next(self) -> tuple[int, int] | None:
-        """What is to be given next; None: nothing, but there may be news."""
+        """Return the next request to serve, or None to let the caller announce new pieces."""
         with self._changed:
             if not self._urgent and not self._asked and not self._ended:
                 self._changed.wait(LOOK_SECONDS)
@@ -145,6 +147,6 @@ class Serving:
 
 
 def refuse(link: Link, reason: str) -> None:
-    """Tell a reader why it gets nothing, or nothing more."""
+    """Send a reader the reason why it is not served, ignoring a broken link."""
     with suppress(LinkBroken):
         link.send(m.encode(m.Refuse(reason)))

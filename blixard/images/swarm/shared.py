@@ -1,4 +1,4 @@
-"""An image as others read it from here, whole or still arriving."""
+"""Holds the state that all readers of one stored or incoming image share."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ from blixard.images.swarm.offers import Offers
 from blixard.images.swarm.pieces import Pieces
 
 MOST_READERS = 24
-"""Nodes that an image is given to at a time: those that wait for a place give to each other."""
+"""The maximum number of simultaneous readers per image. Refused nodes fetch from other readers."""
 MOST_NEWS = 10_000
-"""Pieces that one message tells of."""
+"""The maximum number of pieces announced in one message."""
 
 
 class Shared:
-    """What is here of one image, for any number of threads that serve it.
+    """The locally available pieces of one image. Reference-counted, and shared by serving threads.
 
-    It keeps a descriptor of its own: what has arrived can be read whatever becomes of the transfer.
+    The descriptor is duplicated, so received data stays readable after the local fetch has ended.
 
-    :param fd: the file; stays the caller's.
-    :param whole: whether every piece is there. Then each reader sees a part of them at first, so
-        that the readers have something to give each other.
+    :param fd: the image file; remains owned by the caller.
+    :param whole: whether the image is complete. A complete image is super-seeded: each reader is
+        first offered only some pieces, so that the readers have pieces to exchange.
     """
 
     def __init__(self, manifest: Manifest, fd: int, *, whole: bool) -> None:
         self.manifest = manifest
         self.pieces = Pieces(manifest)
         self._here = Bitmap.full(self.pieces.count) if whole else Bitmap(self.pieces.count)
-        self._arrived: list[int] = []  # pieces in the order in which they came; it only grows
+        self._arrived: list[int] = []  # pieces in order of arrival; append-only
         self._announced = 0
-        self._nodes: list[str] = []  # that have read it, in the order in which they came
+        self._nodes: list[str] = []  # every node that has asked for the image, in order
         self._wakes: dict[str, Callable[[], None]] = {}
         self._offers = Offers(self.pieces.count) if whole else None
         self._lock = threading.Lock()
@@ -42,21 +42,21 @@ class Shared:
         self._fd = os.dup(fd)
 
     def add(self, pieces: Iterable[int]) -> None:
-        """These pieces are whole now."""
+        """Record that these pieces are complete."""
         for piece in pieces:
             self._here.add(piece)
             self._arrived.append(piece)
 
     def arrived_since(self, told: int) -> tuple[int, ...]:
-        """The pieces after the first ``told`` that came, `MOST_NEWS` at most."""
+        """Return up to `MOST_NEWS` pieces that arrived after the first ``told`` pieces."""
         return tuple(self._arrived[told : told + MOST_NEWS])
 
     def has(self, piece: int) -> bool:
-        """Whether a piece is here."""
+        """Return whether a piece is complete on this node."""
         return piece in self._here
 
     def announce(self) -> None:
-        """Have readers told of what came since the last call. To be called some times a second."""
+        """Wake the serving threads if pieces have arrived. Call this a few times per second."""
         if self._announced == len(self._arrived):
             return
         self._announced = len(self._arrived)
@@ -66,16 +66,16 @@ class Shared:
             wake()
 
     def nodes_since(self, told: int) -> tuple[str, ...]:
-        """The nodes after the first ``told`` that began to read."""
+        """Return the nodes that asked for the image after the first ``told`` nodes."""
         return tuple(self._nodes[told:])
 
     def join(
         self, reader: str, node: str, place: int, places: int, wake: Callable[[], None]
     ) -> bool:
-        """A node begins to read, unless enough others do; they hear of it in any case.
+        """Add a reader; return False if there are too many. Other readers learn of it either way.
 
-        :param reader: a name that no other reader has.
-        :param wake: called when there may be news.
+        :param reader: a name that is unique among the readers.
+        :param wake: called when there may be new pieces to announce.
         """
         with self._lock:
             if node not in self._nodes:
@@ -88,7 +88,7 @@ class Shared:
             return True
 
     def leave(self, reader: str) -> None:
-        """Somebody reads no more."""
+        """Remove a reader."""
         with self._lock:
             del self._wakes[reader]
             if self._offers is not None:
@@ -96,20 +96,20 @@ class Shared:
 
     @property
     def shows_partly(self) -> bool:
-        """Whether readers see what they are offered rather than all that is here."""
+        """Whether the image is super-seeded, so that readers see only the offered pieces."""
         return self._offers is not None
 
     def heard(self, reader: str, got: int) -> None:
-        """A reader said which pieces it has."""
+        """Record the set of pieces that a reader reports having received."""
         if self._offers is None:
             return
         with self._lock:
             self._offers.got(reader, got, time.monotonic())
 
     def news(self, reader: str, told: int) -> tuple[int, ...]:
-        """The pieces that a reader may be told of now.
+        """Return the pieces to announce to a reader now.
 
-        :param told: how many it was told of since it joined.
+        :param told: the number of pieces already announced to this reader.
         """
         if self._offers is None:
             return self.arrived_since(told)
@@ -117,10 +117,10 @@ class Shared:
             return tuple(self._offers.show(reader, time.monotonic()))
 
     def read(self, piece: int, chunks: int, buffer: memoryview) -> int:
-        """Read chunks of a piece one after the other; how many bytes they have.
+        """Read chunks of a piece consecutively into `buffer`; return the number of bytes.
 
-        :param chunks: which of its chunks, as bits.
-        :raises OSError: from the disk, also when the file has become shorter.
+        :param chunks: the bit mask of the chunks to read.
+        :raises OSError: on a disk error, or if the file has been truncated.
         """
         length = 0
         for run, data_bytes in self.runs(piece, chunks):
@@ -131,17 +131,17 @@ class Shared:
         return length
 
     def chunk(self, index: int) -> bytes:
-        """One chunk. :raises OSError: from the disk."""
+        """Read one chunk. :raises OSError: on a disk error."""
         return os.pread(self._fd, self.manifest.length(index), index * self.manifest.chunk_bytes)
 
     def fileno(self) -> int:
-        """The file, to be read as long as this is held."""
+        """Return the descriptor, which is valid while the caller holds a reference."""
         return self._fd
 
     def runs(self, piece: int, chunks: int) -> list[tuple[int, int]]:
-        """The first chunk and the bytes of each run of chunks."""
+        """Return the first chunk index and the byte length of each run of selected chunks."""
         whole = self.pieces.chunks_of(piece)
-        if whole and chunks == (1 << len(whole)) - 1:  # as it nearly always is
+        if whole and chunks == (1 << len(whole)) - 1:  # the common case: the entire piece
             return [(whole.start, self.manifest.length_of(whole.start, whole.stop))]
         runs: list[tuple[int, int]] = []
         previous = -2
@@ -158,18 +158,18 @@ class Shared:
 
     @property
     def is_open(self) -> bool:
-        """Whether anybody needs it still."""
+        """Whether any reference is still held."""
         return self._holds > 0
 
     def hold(self) -> bool:
-        """Keep it open until `release`; False when it is closed already."""
+        """Take a reference until `release`; return False if the file is already closed."""
         with self._lock:
             if self._holds:
                 self._holds += 1
             return self._holds > 0
 
     def release(self) -> None:
-        """Need it no longer; the last one who does closes it. Whoever made it holds it too."""
+        """Drop a reference; the last release closes the file. The creator holds one reference."""
         with self._lock:
             self._holds -= 1
             if not self._holds:

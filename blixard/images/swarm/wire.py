@@ -1,4 +1,4 @@
-"""How much a wire carries, as whoever sends over it can tell. Pure."""
+"""Estimates the bandwidth of a link from the sender's statistics. No I/O."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from math import inf
 from blixard.lanes.ports import Taken
 
 JUDGED_BYTES = 400_000
-"""After so much it is judged for the first time. Some wires take more than that at once at first,
-but few do so without a pause for twice as much."""
+"""The bytes to send before the first estimate. Some slow links absorb a larger initial burst, but
+few absorb twice as much without stalling."""
 
 TRIPS_TO_SPEED = 6
-"""TCP doubles what it sends with each answer (RFC 5681), from 14 kB to a piece: what that takes
-tells how far away the reader is, not how much the wire carries."""
+"""The round trips that TCP slow start (RFC 5681) needs to grow from 14 kB to a piece. That time
+depends on latency and not on bandwidth, so the estimate excludes it."""
 
 
 class Wire:
-    """What a wire was seen to carry at least, in bytes a second; `inf` until it was judged.
+    """The lowest bandwidth measured on a link, in bytes per second; `inf` before any measurement.
 
-    Once it was seen to be slow, it counts as slow: what is sent then is too little to tell.
+    The estimate never rises, because a slow link is sent patches, which are too small to measure.
     """
 
     def __init__(self) -> None:
@@ -26,7 +26,7 @@ class Wire:
         self._before: Taken | None = None
 
     def judge(self, taken: Taken) -> None:
-        """See what it has taken since the first call."""
+        """Update the estimate from the traffic since the first call."""
         before = self._before = self._before or taken
         taken_bytes = taken.bytes - before.bytes
         seconds = taken.seconds - before.seconds - TRIPS_TO_SPEED * taken.trip_seconds

@@ -1,4 +1,5 @@
-"""The program that takes a disk out of compressed files and archives, in the sandbox.
+"""Implements the sandboxed program that extracts a disk from compressed files and archives.
 
-The daemon runs it by `blixard.images.unpacking`. It starts for each import, so it loads little.
+The daemon runs the program through `blixard.images.unpacking`. A new process starts for each
+import, so this package imports few modules. Start reading at `blixard.images.unpacker.searching`.
 """

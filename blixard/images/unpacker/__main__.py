@@ -1,13 +1,13 @@
-"""`python -m blixard.images.unpacker JOB`: JOB and the answer on standard output are JSON.
+"""Runs the unpacker: `python -m blixard.images.unpacker JOB`. JOB and the output are JSON.
 
-It starts as the daemon's user, who alone may be able to read this code, and becomes the sandbox's
-before it reads a byte of the file.
+The process starts as the daemon's user, because other users may be unable to read this code. It
+switches to the sandbox user before reading any of the source file.
 """
 
 from __future__ import annotations
 
 import ctypes
-import encodings.cp437  # for names in zip archives: nothing can be loaded later
+import encodings.cp437  # for names in zip archives; modules cannot be imported after the switch
 import encodings.utf_8_sig
 import encodings.utf_16  # noqa: F401
 import json
@@ -25,7 +25,7 @@ _PR_SET_PDEATHSIG = 1
 
 
 def main() -> None:
-    """Do the job."""
+    """Drop privileges, run the job, and write the result to standard output."""
     job = json.loads(sys.argv[1])
     if job["identity"] is not None:
         _become(*job["identity"])
@@ -54,7 +54,7 @@ def _become(uid: int, gid: int) -> None:
     os.setgroups([])
     os.setresgid(gid, gid, gid)
     os.setresuid(uid, uid, uid)
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)  # the change undid it
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)  # setresuid cleared it
     if os.getppid() != parent:
         os._exit(1)
 

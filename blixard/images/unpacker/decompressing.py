@@ -1,7 +1,7 @@
-"""The content of an xz, gzip, zstd or bzip2 file, piece by piece, in bounded memory.
+"""Decompresses an xz, gzip, zstd or bzip2 file as a stream, in bounded memory.
 
-The libraries' own readers take a file that was cut short (zstandard), or whose second stream is
-damaged (lzma, bz2), for a shorter one. Here each stream has to come to its end.
+The libraries' own readers silently return short content if a file is truncated (zstandard) or its
+second stream is damaged (lzma, bz2). This module requires every stream to end properly.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from blixard.model.errors import BlixardError, invalid
 
 PIECE_BYTES = 1 << 20
 
-_ZSTD_INPUT_BYTES = 4096  # its output has no limit but this: 32768 times as much
+_ZSTD_INPUT_BYTES = 4096  # the only way to bound zstd's output, which can be 32768 times larger
 _ZSTD_WINDOW_BYTES = 1 << 31  # zstd --long=31
 _XZ_FOOTER = struct.Struct("<4xI2x2s")
 _XZ_INDEX_BYTES_MAX = 16 << 20
 
 _Stream = Generator[bytes, None, bytes]
-"""Gives one stream's content, and returns what was read beyond its end."""
+"""Yields one stream's content, and returns the input that was read beyond the stream's end."""
 
 
 def decompressed(form: Form, pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """The content of all streams of a file. :raises BlixardError: where it is damaged."""
+    """Yield the content of all streams in a file. :raises BlixardError: if the file is damaged."""
     data = next(pieces)
     try:
         while data:
             data = yield from _stream(form, data, pieces)
-            # Zeros may pad a stream, and gzip passes over whatever else follows, as a signature.
+            # Zeros may pad a stream. gzip also ignores other trailing data, such as a signature.
             data = data.lstrip(b"\0")
             while len(data) < 2 and (more := next(pieces, b"")):
                 data = (data + more).lstrip(b"\0")
@@ -47,14 +47,14 @@ def decompressed(form: Form, pieces: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def damaged(form: Form) -> BlixardError:
-    """The refusal of a file that cannot be unpacked to its end."""
+    """Return the error for a damaged or truncated file."""
     return invalid("source", f"the {form.value} file is damaged or cut short: get it again")
 
 
 def told_size(form: Form, read: Callable[[int, int], bytes], size: int) -> int:
-    """How long a file says that its content is at least; 0 where it does not say.
+    """Return a lower bound for the content size from the file's metadata, or 0 if unknown.
 
-    :param read: so many of its bytes (the second) at an offset (the first).
+    :param read: reads bytes of the file, given an offset and a count.
     """
     with suppress(zstandard.ZstdError, struct.error):
         if form is Form.ZSTD:
@@ -70,7 +70,7 @@ def told_size(form: Form, read: Callable[[int, int], bytes], size: int) -> int:
 
 
 def _numbers(data: bytes) -> Iterator[int]:
-    """The integers of the xz format: seven bits a byte, the lowest first."""
+    """Decode xz variable-length integers: seven bits per byte, least significant first."""
     number = shift = 0
     for byte in data:
         number, shift = number | (byte & 0x7F) << shift, min(shift + 7, 63)
@@ -100,7 +100,7 @@ def _xz_or_bzip2(form: Form, data: bytes, pieces: Iterator[bytes]) -> _Stream:
     while True:
         try:
             content = decoder.decompress(data, PIECE_BYTES)
-        except OSError as error:  # bz2's word for it
+        except OSError as error:  # bz2 reports invalid data as OSError
             raise damaged(form) from error
         if content:
             yield content

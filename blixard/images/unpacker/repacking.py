@@ -24,11 +24,11 @@ _BY_HAND = "unpack it, and import the .ova or .ovf file that is in it"
 def write_tar(source: IO[bytes], form: Form, target: int, limit: int) -> None:
     """Write the archive into the empty file `target`, with holes for zeros.
 
-    Content that turns out not to be a tar archive ends after its first bytes. Those are enough
-    for the caller to say what the content is.
+    If the content is not a tar archive, writing stops after its first bytes. Those bytes are
+    enough for the caller to identify the content.
 
-    :raises BlixardError: INVALID_ARGUMENT where the source is damaged.
-    :raises OSError: from the files; EFBIG past `limit` bytes.
+    :raises BlixardError: INVALID_ARGUMENT if the source is damaged.
+    :raises OSError: on a file error; EFBIG if the output exceeds `limit` bytes.
     """
     pieces = _from_zip(source) if form is Form.ZIP else decompressed(form, _pieces(source))
     offset, start = 0, b""

@@ -1,6 +1,6 @@
-"""Finds the one disk in a file, through its layers, and writes it out. Blocking.
+"""Finds the single disk inside nested compression and archive layers, and extracts it. Blocking.
 
-No name in an archive ever becomes a path: all that is written goes to one open file.
+Names in an archive are never used as paths: all output goes to one open file.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from blixard.model.errors import BlixardError, invalid
 
 LAYERS_MAX = 4
 FILES_MAX = 200
-"""An archive with more is a tree of files. Some of a root file system's look like disks."""
+"""An archive with more files is rejected as a file tree. A root file system can contain files that
+look like disks."""
 
 _NAMES_SHOWN = 5
 _DISK_NAME = re.compile(
@@ -35,9 +36,9 @@ _BESIDE_A_DISK = re.compile(r"\.(iso|bin)(\.\w+)?$", re.IGNORECASE)  # drivers, 
 
 
 class Found(NamedTuple):
-    """A disk: its name in an archive, and the layers around it, the outermost first.
+    """A disk, with its name in the archive and its enclosing layers, outermost first.
 
-    `place`: offset and length where it lies in the source as it is, and was not written.
+    `place` is the disk's offset and length if it can be read in place and so was not extracted.
     """
 
     name: str
@@ -46,7 +47,7 @@ class Found(NamedTuple):
 
 
 class _Content:
-    """Bytes that come in pieces, of which the first can be looked at beforehand."""
+    """A size-limited byte stream whose header can be inspected before reading."""
 
     def __init__(self, pieces: Iterator[bytes], limit: int) -> None:
         self._pieces = pieces
@@ -56,10 +57,10 @@ class _Content:
         self.header = bytes(self._buffer[: forms.HEADER_BYTES])
 
     def read(self, count: int) -> bytes:
-        """So many bytes, fewer only at the end."""
+        """Read `count` bytes, or fewer at the end of the stream."""
         if not self._buffer:
             piece = self._next()
-            if len(piece) == count:  # nearly all: they are spared two copies
+            if len(piece) == count:  # the common case, which avoids two copies
                 return piece
             self._buffer += piece
         self._fill(count)
@@ -68,7 +69,7 @@ class _Content:
         return data
 
     def pieces(self) -> Iterator[bytes]:
-        """What is left."""
+        """Return an iterator over the remaining bytes."""
         return iter(partial(self.read, PIECE_BYTES), b"")
 
     def _fill(self, count: int) -> None:
@@ -84,10 +85,10 @@ class _Content:
 
 
 class Search:
-    """One file's search.
+    """The search for the disk in one source file.
 
     :param target: an empty file, open for writing.
-    :param limit: the most bytes that anything in the file may unpack to.
+    :param limit: the maximum unpacked size of any layer or archive member, in bytes.
     """
 
     def __init__(self, target: int, *, limit: int, declared_raw: bool) -> None:
@@ -99,10 +100,11 @@ class Search:
         self._refusal: BlixardError | None = None
 
     def through(self, source: io.BufferedReader, form: Form) -> Found:
-        """The disk in a file of that form.
+        """Find and extract the disk in a file of the given format.
 
-        :raises BlixardError: INVALID_ARGUMENT where there is not just one, or it is damaged.
-        :raises OSError: from the files; EFBIG past the limit.
+        :raises BlixardError: INVALID_ARGUMENT if the file is damaged or does not contain exactly
+            one disk.
+        :raises OSError: on a file error; EFBIG if the size limit is exceeded.
         """
         fd = source.fileno()
         if form is Form.ZIP:
@@ -128,7 +130,7 @@ class Search:
         layers: tuple[Form, ...],
         place: tuple[int, int] | None = None,
     ) -> None:
-        """Go into a file; `name` is None outside archives, where it can only be the disk."""
+        """Search a file recursively. `name` is None outside archives, where a disk is required."""
         try:
             form = forms.recognise(content.header)
         except BlixardError as error:
@@ -140,14 +142,14 @@ class Search:
                 raise invalid(
                     "source", f"{_listed([name])} in the archive: {error.message}"
                 ) from None
-            else:  # a note; or a VMDK's descriptor, whose one extent may be here too
+            else:  # a text file, or a VMDK descriptor whose only extent may be in the archive too
                 return
         if form in forms.COMPRESSED or form is Form.TAR:
             if len(layers) == LAYERS_MAX:
                 raise invalid("source", f"the file is packed more than {LAYERS_MAX} times over")
             if form is Form.TAR:
                 self._tar(content, (*layers, form))
-                for _ in content.pieces():  # the checksums of the layers around it come last
+                for _ in content.pieces():  # read to the end to verify the outer layers' checksums
                     pass
             else:
                 inner = _Content(decompressed(form, content.pieces()), self._limit)
@@ -167,7 +169,7 @@ class Search:
             if lesser == other_lesser and not lesser:
                 raise _several(other, disk)
             if lesser:
-                self._refusal = _several(other, disk)  # unless a disk is yet to come
+                self._refusal = _several(other, disk)  # applies unless a real disk follows
                 self._found = None
                 return
         elif self._refusal is not None and _BESIDE_A_DISK.search(disk.name):
@@ -212,14 +214,14 @@ class Search:
                         raise invalid("source", f"the zip archive is encrypted: {forms.UNPACK}")
                     with archive.open(member) as opened:
                         self._look(self._content(opened), member.filename, (Form.ZIP,))
-        except NotImplementedError as error:  # Deflate64, which Windows takes for large files
+        except NotImplementedError as error:  # Deflate64, which Windows uses for large files
             message = f"the zip archive is packed by a method that is not read here: {forms.UNPACK}"
             raise invalid("source", message) from error
         except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError) as error:
             raise damaged(Form.ZIP) from error
 
     def _counts(self, name: str, size: int) -> bool:
-        """Note a file of an archive; False for the notes that macOS puts beside each."""
+        """Record an archive member; return False for empty files and macOS metadata files."""
         if name.rpartition("/")[2].startswith("._"):
             return False
         self._check(size)
@@ -244,10 +246,10 @@ def _is_raw_disk(name: str, header: bytes) -> bool:
     return header[510:512] == b"\x55\xaa" or _DISK_NAME.search(name) is not None
 
 
-def _several(one: Found, other: Found) -> BlixardError:
+def _several(first: Found, other: Found) -> BlixardError:
     return invalid(
         "source",
-        f"the archive holds several disks ({_listed([one.name, other.name])}), and an image is "
+        f"the archive holds several disks ({_listed([first.name, other.name])}), and an image is "
         "one: unpack it and import each, or make a VM of an OVA with `blixard vm import`",
     )
 

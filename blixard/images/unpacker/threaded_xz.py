@@ -1,7 +1,7 @@
-"""An xz stream whose blocks are decoded side by side, by liblzma 5.4 or newer.
+"""Decodes the blocks of an xz stream in parallel, using liblzma 5.4 or newer.
 
-Python's lzma module loads the same library, but offers only its decoder with one thread. `xz -T0`,
-the default since 5.6, writes many blocks. A stream of one block takes one thread here too.
+Python's lzma module uses the same library but exposes only the single-threaded decoder. `xz -T0`,
+the default since 5.6, writes many blocks. A stream with a single block still uses one thread.
 
 Source: liblzma's lzma/base.h and lzma/container.h.
 """
@@ -15,7 +15,7 @@ from collections.abc import Generator, Iterator
 
 THREADS_MAX = 8
 _THREADS_BYTES = 512 << 20
-"""What the threads may take together. Where blocks are large, fewer work."""
+"""The memory limit for all decoder threads together. Large blocks reduce the number of threads."""
 
 _RUN, _FINISH = 0, 3
 _OK, _STREAM_END, _MEM_ERROR = 0, 1, 5
@@ -50,27 +50,27 @@ class _Options(ctypes.Structure):
 def _library() -> ctypes.CDLL | None:
     try:
         found = ctypes.CDLL("liblzma.so.5")
-    except OSError:  # a Python that has it built in
+    except OSError:  # Python has liblzma linked statically
         return None
     return found if hasattr(found, "lzma_stream_decoder_mt") else None
 
 
 LIBRARY = _library()
-"""None where this host's has no such decoder."""
+"""The loaded liblzma, or None if this host has no multi-threaded decoder."""
 
 
 def stream(
     library: ctypes.CDLL, data: bytes, pieces: Iterator[bytes], piece_bytes: int
 ) -> Generator[bytes, None, bytes]:
-    """The content of the stream that begins with `data`; returns what was read beyond its end.
+    """Yield the content of the stream that starts with `data`; return the input beyond its end.
 
-    :raises lzma.LZMAError: where it is damaged or cut short.
+    :raises lzma.LZMAError: if the stream is damaged or truncated.
     """
     state, buffer = _Stream(next_in=data, avail_in=len(data)), (ctypes.c_char * piece_bytes)()
     options = _Options(
         threads=min(len(os.sched_getaffinity(0)), THREADS_MAX),
         memlimit_threading=_THREADS_BYTES,
-        memlimit_stop=2**64 - 1,  # the sandbox has a limit
+        memlimit_stop=2**64 - 1,  # the sandbox limits memory
     )
     status = library.lzma_stream_decoder_mt(ctypes.byref(state), ctypes.byref(options))
     try:
