@@ -1,8 +1,10 @@
-"""A backend without guests: for simulation, and for hosts without libvirt.
+"""Provides a hypervisor backend that runs no guests, for simulation and hosts without libvirt.
 
-It keeps the whole contract except that nothing executes. Definitions and power states are
-files, so they outlive the process as libvirt's outlive the daemon. The seed is the real ISO;
-the overlay is a short text file that says what it stands for, not a qcow2 image.
+The backend implements the entire contract, except that nothing executes. Definitions and power
+states are stored in files, so they survive a daemon restart as libvirt's do. The cloud-init seed is
+a real ISO. An overlay is a placeholder file that describes the disk, not a qcow2 image.
+
+Start reading at `blixard.vm.fake.backend`. Tests inject failures through `Faults`.
 """
 
 from blixard.vm.fake.backend import FakeBackend

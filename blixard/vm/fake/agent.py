@@ -1,6 +1,6 @@
-"""The agent of a guest that does not exist: it knows a few programs and keeps files in memory.
+"""Simulates a guest agent that supports a few programs and keeps the guest's files in memory.
 
-The files are the guest's disk: they outlive its boots, but not the daemon.
+The files represent the guest's disk. They survive a guest reboot but not a daemon restart.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ class _File(NamedTuple):
 
 
 class FakeAgents:
-    """Agents by the domain's uuid. See GuestAgents.
+    """The guest agents of all fake domains, by UUID. Implements `GuestAgents`.
 
-    :param check: raises what stands in the way of asking the agent of that guest now.
+    :param check: returns the VM's name, or raises if its guest agent is unavailable.
     """
 
     def __init__(self, check: Callable[[str], str]) -> None:
@@ -50,7 +50,7 @@ class FakeAgents:
         self._files: dict[str, dict[str, _File]] = {}
 
     def forget(self, uuid: str) -> None:
-        """The domain is gone, and its disk."""
+        """Delete the files of a removed domain."""
         self._files.pop(uuid, None)
 
     async def run_in_guest(
@@ -141,8 +141,8 @@ class FakeAgents:
         except tarfile.TarError as error:
             raise _problem(path, name, f"cannot be copied: {error}", field="directory") from error
         for at, file in new.items():
-            there = at in files or at in _DIRECTORIES
-            if there and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):
+            exists = at in files or at in _DIRECTORIES
+            if exists and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):
                 text = f"is as it was: {at} is a directory on one side, and none on the other"
                 raise _problem(path, name, text, field="directory")
         files.update({at: file for at, file in new.items() if not self._is_directory(uuid, at)})
@@ -209,7 +209,7 @@ def _problem(
 
 
 def check_agent(name: str, *, running: bool, present: bool) -> str:
-    """The VM's name; raises FAILED_PRECONDITION where its agent cannot be asked."""
+    """Return `name`, or raise FAILED_PRECONDITION if the guest agent is unavailable."""
     if not running:
         raise not_running(name)
     if not present:
@@ -247,7 +247,7 @@ def _yes(command: GuestCommand) -> list[_Step]:
 
 
 def _sh(command: GuestCommand) -> list[_Step]:
-    """``sh -c TEXT``: statements between semicolons, of echo, sleep, exit and kill."""
+    """Simulate ``sh -c TEXT`` with echo, sleep, exit and kill, separated by semicolons."""
     steps: list[_Step] = []
     for statement in command.argv[2].split(";"):
         words = shlex.split(statement)

@@ -1,4 +1,4 @@
-"""The fake backend as a whole, and its domains' definitions."""
+"""Assembles the fake backend from its mixins, and implements domain definition and removal."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ from blixard.vm.storage import prepared_storage, remove_storage
 class FakeBackend(
     FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, FakeMigration, FakeCheckpoints
 ):
-    """Domains kept as files under ``root``, which one open backend at a time may use.
+    """A backend that stores domains as files under ``root``. Only one may be open per directory.
 
-    Its arguments are those of FakeDomains.
+    See `FakeDomains` for the arguments.
     """
 
     async def open(self) -> None:

@@ -1,4 +1,4 @@
-"""Checkpoints of the fake backend; blixard.vm.fake.content says what its disks hold."""
+"""Implements checkpoints in the fake backend. See `blixard.vm.fake.content` for the disk format."""
 
 from __future__ import annotations
 
@@ -64,9 +64,11 @@ class _Writer:
 
 
 class FakeCheckpoints(FakeDomains):
-    """A part of FakeBackend. Faults are also asked for as ``checkpoint:read`` and
-    ``checkpoint:freeze`` and, with the path for a uuid, as ``write_disk:write``,
-    ``write_disk:close`` and ``read_disk:read``.
+    """The checkpoint and disk access methods of `FakeBackend`.
+
+    Additional fault injection points are ``checkpoint:read`` and ``checkpoint:freeze`` and, with
+    the path in place of the UUID, ``write_disk:write``, ``write_disk:close`` and
+    ``read_disk:read``.
     """
 
     @asynccontextmanager
@@ -132,7 +134,11 @@ class FakeCheckpoints(FakeDomains):
         known = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints
         marks = known.get(since, {}) if chain_of(since) == chain else {}
         name = new_checkpoint(chain)
-        kept = {one: of for one, of in known.items() if chain_of(one) != chain or one == since}
+        kept = {
+            checkpoint: disk_marks
+            for checkpoint, disk_marks in known.items()
+            if chain_of(checkpoint) != chain or checkpoint == since
+        }
         kept[name] = {Path(path).name: (*disk.mark,) for path, disk in disks.items()}
         await self._keep(replace(record, checkpoints=kept))
 
@@ -161,11 +167,15 @@ class FakeCheckpoints(FakeDomains):
 
     async def _end_chain(self, uuid: str, chain: str) -> None:
         record = self._record(uuid)
-        kept = {one: of for one, of in record.checkpoints.items() if chain_of(one) != chain}
+        kept = {
+            checkpoint: disk_marks
+            for checkpoint, disk_marks in record.checkpoints.items()
+            if chain_of(checkpoint) != chain
+        }
         await self._keep(replace(record, checkpoints=kept))
 
     async def _keep(self, record: Record) -> None:
-        """Without an event: nothing that can be observed has changed."""
+        """Save a record without emitting an event, because the observed state is unchanged."""
         await asyncio.to_thread(self._store.save, record)
         self._records[record.domain.uuid] = record
 
@@ -179,7 +189,7 @@ def _boot_state(domain: Domain) -> BootState:
 
 
 def _opened(path: Path, size_bytes: int, base: Overlay | None) -> int:
-    """Make or grow the file, and say how long the disk is."""
+    """Create or grow a disk file for writing, and return the size of the disk."""
     if base is None:
         fake_volumes.create_volume(path, size_bytes)
         fake_volumes.grow_volume(path, size_bytes)

@@ -1,4 +1,4 @@
-"""Backend.clone_disks of the fake backend, whose disks are short texts."""
+"""Implements `Backend.clone_disks` in the fake backend by copying the placeholder files."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.vm.original import Original
 
 
 class FakeClones(FakeDomains):
-    """A part of FakeBackend."""
+    """The cloning method of `FakeBackend`."""
 
     async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
         check_domain(domain, self._networks.names)
@@ -42,7 +42,7 @@ class FakeClones(FakeDomains):
         return await self._serial.run(domain.uuid, cloning.all_or_none(domain, original, work))
 
     async def _contents(self, domain: Domain, original: Original) -> dict[str, bytes]:
-        """What each copy is to hold, by its path; the root disk last."""
+        """Return the content of each cloned disk by target path, with the root disk last."""
         record = self._records.get(original.uuid)
         if record is None:
             raise not_to_copy(original.uuid, "is not there")

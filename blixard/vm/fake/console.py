@@ -1,4 +1,4 @@
-"""The serial console of a guest that does not exist: a shell that knows ``echo``."""
+"""Simulates a guest's serial console with a shell that supports only ``echo``."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _LINE_MAX = 4096
 
 
 class Shell:
-    """What is typed comes back, and each line is answered. Pure."""
+    """Echoes the input and answers each complete line. No I/O."""
 
     def __init__(self) -> None:
         self._line = b""
 
     def type(self, data: bytes) -> bytes:
-        """What the guest prints for what is typed."""
+        """Return the guest's output for the typed bytes."""
         printed = b""
         for at in range(len(data)):
             key = data[at : at + 1]
@@ -40,7 +40,7 @@ def _answer(line: str) -> bytes:
 
 
 class FakeConsole:
-    """A ConsoleStream.
+    """A `ConsoleStream` connected to a `Shell`.
 
     :param log: appends to the console's log.
     """
@@ -68,6 +68,6 @@ class FakeConsole:
         self.end()
 
     def end(self) -> None:
-        """The guest is off, or somebody else took over."""
+        """End the session, because the guest has stopped or another client has taken over."""
         self.ended = True
         self._output.end()

@@ -1,8 +1,8 @@
-"""What the disks of the fake backend hold. Every function blocks.
+"""Reads and writes the content of the fake backend's disks. Every function blocks.
 
-A disk's file has a first line that says what it stands for. Plain bytes after it are the start of
-the disk. Then come the writes, each appended as a record: a disk costs what was written to it, and
-what changed since a checkpoint is what was appended since.
+The first line of a disk file describes the disk. Any plain bytes after that line are the start of
+the disk. Each write is then appended as a record. The file therefore grows only by the data
+written, and the changes since a checkpoint are the records appended since then.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _RECORD = struct.Struct(">8sQQ?")  # magic, offset, length, zeros; then the data
 
 
 class Mark(NamedTuple):
-    """How much had been written to a disk, and a sum of it that tells another disk from this."""
+    """A position in a disk's write log, with a CRC that distinguishes the log from other disks."""
 
     length: int
     crc: int
@@ -32,7 +32,7 @@ class Mark(NamedTuple):
 
 class _Write(NamedTuple):
     extent: Extent
-    at: int  # where its data begins in the body
+    at: int  # the offset of the write's data in the body
 
     @property
     def end(self) -> int:
@@ -40,15 +40,15 @@ class _Write(NamedTuple):
 
 
 class Content:
-    """A disk as it is when this is made."""
+    """An in-memory view of a disk as of the time of construction."""
 
     def __init__(self, path: Path | str) -> None:
         try:
-            whole = Path(path).read_bytes()
+            file_bytes = Path(path).read_bytes()
         except OSError as error:
             raise translate_os_error(error, f"reading {path}") from error
-        line, _, body = whole.partition(b"\n")
-        self._body = body if line.startswith(b"fake ") else whole
+        line, _, body = file_bytes.partition(b"\n")
+        self._body = body if line.startswith(b"fake ") else file_bytes
         self._base = ""
         if line.startswith(b"fake overlay"):
             self.size_bytes = int(line.split()[3])
@@ -62,23 +62,23 @@ class Content:
 
     @property
     def mark(self) -> Mark:
-        """Stands for this moment."""
+        """The current position in the write log."""
         return Mark(len(self._body), zlib.crc32(self._body))
 
     def follows(self, mark: Mark) -> bool:
-        """Whether this disk came of the one at `mark` by writes alone."""
+        """Return whether this disk results from the disk at `mark` by further writes only."""
         return len(self._body) >= mark.length and zlib.crc32(self._body[: mark.length]) == mark.crc
 
     def written(self, since: Mark | None = None) -> list[Extent]:
-        """The blocks that were written to."""
+        """Return the blocks written after `since`, or all written blocks if `since` is None."""
         found: list[Extent] = []
-        for one in self._writes:
-            if since is None or one.end > since.length:
-                found = extents.union(found, [one.extent])
+        for logged_write in self._writes:
+            if since is None or logged_write.end > since.length:
+                found = extents.union(found, [logged_write.extent])
         return extents.in_blocks(found, self.size_bytes)
 
     def read(self, offset: int, length: int) -> bytes:
-        """As a guest sees it; the file of a root disk's image counts as raw."""
+        """Read bytes as a guest would see them. A root disk's base image is treated as raw."""
         data = bytearray(self._under(offset, length))
         for extent, at in self._writes:
             start = max(offset, extent.offset)
@@ -90,8 +90,9 @@ class Content:
         return bytes(data)
 
     def blocks(self) -> dict[int, bytes]:
-        """By offset, each block that differs from the image, or from zeros: equal disks have equal
-        ones. A block that was made zero is empty.
+        """Return, by offset, each block that differs from the base image or, without one, zeros.
+
+        Equal disks give equal results. A block that was zeroed has an empty value.
         """
         image_bytes = 0
         if self._base:
@@ -99,12 +100,12 @@ class Content:
                 image_bytes = Path(self._base).stat().st_size
         written = self.written()
         looked_at = [
-            *(one for one in written if not one.zero),
+            *(extent for extent in written if not extent.zero),
             *extents.within(written, extents.in_blocks([Extent(0, image_bytes)], self.size_bytes)),
         ]
         found = {}
-        whole = extents.joined(Extent(one.offset, one.length) for one in looked_at)
-        for offset, length, _ in extents.reads(whole, BLOCK_BYTES):
+        candidates = extents.joined(Extent(extent.offset, extent.length) for extent in looked_at)
+        for offset, length, _ in extents.reads(candidates, BLOCK_BYTES):
             if (block := self.read(offset, length)) != self._under(offset, length):
                 found[offset] = block if block.strip(b"\0") else b""
         return found
@@ -128,7 +129,7 @@ def zero(path: Path | str, offset: int, length: int) -> None:
 
 
 def find_damage(path: Path | str, base_path: str = "") -> str:
-    """See Checkpoints.check_disk. Only the first line of a disk has a structure."""
+    """Implement `Checkpoints.check_disk`. Only the first line of a disk file is checked."""
     try:
         with Path(path).open("rb") as file:
             line = file.readline(BLOCK_BYTES)
@@ -136,7 +137,7 @@ def find_damage(path: Path | str, base_path: str = "") -> str:
         return ""
     except OSError as error:
         raise translate_os_error(error, f"checking {path}") from error
-    if not line.startswith((b"fake ", b"QFI")):  # the second came with an imported VM
+    if not line.startswith((b"fake ", b"QFI")):  # an imported VM has real qcow2 files
         return "has a damaged header"
     if base_path and not line.endswith(f" on {base_path}\n".encode()):
         return f"is not built on {base_path!r}"
@@ -144,7 +145,7 @@ def find_damage(path: Path | str, base_path: str = "") -> str:
 
 
 def drop_torn(path: Path | str) -> None:
-    """Cut off the part of a record that a killed process left at the end."""
+    """Truncate the incomplete record that a killed process left at the end of the file."""
     if torn := Content(path).torn_bytes:
         os.truncate(path, Path(path).stat().st_size - torn)
 
@@ -153,7 +154,7 @@ def _append(path: Path | str, record: bytes) -> None:
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_APPEND)
         try:
-            os.write(descriptor, record)  # one call, so that writers side by side do not mix
+            os.write(descriptor, record)  # a single call, so concurrent writes do not interleave
         finally:
             os.close(descriptor)
     except OSError as error:

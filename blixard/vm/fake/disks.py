@@ -1,4 +1,4 @@
-"""Disks of the fake backend: grown, copied and exported, and volumes."""
+"""Implements volumes and the growing, copying and exporting of disks in the fake backend."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _left_over(record: Record) -> ForeignDomain:
 
 
 class FakeDisks(FakeDomains):
-    """Root disks, volumes and foreign domains; a part of FakeBackend."""
+    """The root disk, volume and foreign domain methods of `FakeBackend`."""
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
         check_size("size_bytes", size_bytes)
@@ -84,7 +84,7 @@ class FakeDisks(FakeDomains):
 
     def _left(self, left: Left) -> list[Record]:
         records = self._records.values()
-        return [one for one in records if left(one.domain.uuid, one.domain.directory)]
+        return [record for record in records if left(record.domain.uuid, record.domain.directory)]
 
     async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
         domain = adoptable(await self.foreign(left), name)
@@ -98,7 +98,7 @@ class FakeDisks(FakeDomains):
         )
 
     async def tpm_of(self, uuid: str) -> bytes:
-        """Its guests store nothing: a TPM keeps what it came with."""
+        """Return the initial TPM state, which a fake guest never changes."""
         record = self._records.get(uuid)
         file = None if record is None else VmFiles(Path(record.domain.directory)).tpm_state
         return await asyncio.to_thread(boot_state.read, file)

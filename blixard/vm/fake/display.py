@@ -1,7 +1,7 @@
-"""The display of a guest that does not exist: an RFB server with a small black screen.
+"""Simulates a guest's display with an RFB (VNC) server that shows a small black screen.
 
-Source: RFC 6143. It knows what a viewer needs to begin, and answers each request for an update
-with the whole screen, raw. What a viewer types or points at is read and forgotten.
+Source: RFC 6143. The server implements the handshake and answers each update request with the
+entire screen in raw encoding. Keyboard and pointer events are read and discarded.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ _OK = bytes(4)
 _PIXEL_FORMAT = struct.pack(">BBBBHHHBBBxxx", 32, 24, 0, 1, 255, 255, 255, 16, 8, 0)
 _SET_ENCODINGS, _UPDATE_REQUEST, _CUT_TEXT = 2, 3, 6
 _LENGTHS = {0: 20, _SET_ENCODINGS: 4, _UPDATE_REQUEST: 10, 4: 8, 5: 6, _CUT_TEXT: 8}
-"""How long a viewer's message is, or the part that says how long it is, by its first byte."""
+"""By message type, the length of a viewer's message, or of its fixed part if the length varies."""
 
 
 def _serve(name: str) -> Generator[tuple[bytes, int], bytes, bytes]:
-    """Yields what to answer and how many bytes are wanted next; returns its last words."""
+    """Run the protocol. Yield each reply and the next byte count to read; return the last reply."""
     version = yield VERSION, len(VERSION)
     if version != VERSION:
         return b"\0" + _reason(f"this display speaks {VERSION.decode().strip()} alone")
@@ -55,10 +55,11 @@ def _reason(text: str) -> bytes:
 
 
 class RfbServer:
-    """One viewer's conversation: bytes in, bytes out. `greeting` is what the display begins with,
-    `ended` whether it has hung up.
+    """The server side of one viewer's RFB session, without I/O.
 
-    :param name: what the viewer shows as the desktop's name.
+    `greeting` is the server's first message. `ended` is true once the server has disconnected.
+
+    :param name: the desktop name that the viewer shows.
     """
 
     def __init__(self, name: str) -> None:
@@ -68,7 +69,7 @@ class RfbServer:
         self.ended = False
 
     def feed(self, data: bytes) -> bytes:
-        """What the display answers to what the viewer says."""
+        """Process bytes from the viewer and return the server's reply."""
         self._said += data
         answers = b""
         while not self.ended and len(self._said) >= self._wanted:
@@ -82,7 +83,7 @@ class RfbServer:
 
 
 class FakeDisplay:
-    """A DisplayStream."""
+    """A `DisplayStream` connected to an `RfbServer`."""
 
     def __init__(self, name: str) -> None:
         self._server = RfbServer(name)
@@ -106,7 +107,7 @@ class FakeDisplay:
         self.end()
 
     def end(self) -> None:
-        """The guest is off, or somebody hung up."""
+        """End the session, because the guest has stopped or one side has disconnected."""
         if not self.ended:
             self.ended = True
             self._output.feed_eof()

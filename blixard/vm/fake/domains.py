@@ -1,4 +1,4 @@
-"""The domains of the fake backend: their records, who hears of changes, what they look like."""
+"""Holds the fake backend's shared state: domain records, events and observed state."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ FACTS = HostFacts(
 
 
 class FakeDomains:
-    """What the parts of FakeBackend share.
+    """The base class with the state and helpers that all mixins of `FakeBackend` share.
 
-    :param root: directory of the records; made if missing.
-    :param facts: what the host claims to offer.
+    :param root: the directory of the records, created if missing.
+    :param facts: the host capabilities to report.
     :param shutdown_seconds: how long a guest takes to power off, on the event loop's clock.
-    :param stage_seconds: how long each stage takes of a guest's way to another host.
+    :param stage_seconds: how long each stage of a live migration takes.
     """
 
     def __init__(
@@ -75,12 +75,12 @@ class FakeDomains:
         self._consoles: dict[str, FakeConsole] = {}
         self._agents = FakeAgents(self._check_agent)
         self._displays: list[tuple[str, FakeDisplay]] = []
-        self._expected: dict[str, Domain] = {}  # guests that are received
-        self._paces: dict[str, Pace] = {}  # of guests that are sent
-        self._ended: set[str] = set()  # those of them that are to stay
+        self._expected: dict[str, Domain] = {}  # incoming migrations
+        self._paces: dict[str, Pace] = {}  # the limits of outgoing migrations
+        self._ended: set[str] = set()  # outgoing migrations that were cancelled
         self._opened = False
-        self.names: dict[str, str] = {}  # what a name server on nat would say, by address
-        self.foreigners: list[ForeignDomain] = []  # whose disks are raw files; for simulation
+        self.names: dict[str, str] = {}  # the DNS names on the nat network, by address
+        self.foreigners: list[ForeignDomain] = []  # simulated foreign domains with raw disk files
 
     @property
     def name(self) -> str:
@@ -151,7 +151,7 @@ class FakeDomains:
     def _end_console(self, uuid: str) -> None:
         if console := self._consoles.pop(uuid, None):
             console.end()
-        for display in (display for of, display in self._displays if of == uuid):
+        for display in (display for owner_uuid, display in self._displays if owner_uuid == uuid):
             display.end()
 
     def _has_balloon(self, uuid: str) -> bool:

@@ -1,4 +1,4 @@
-"""What a test or a simulation makes go wrong in the fake backend."""
+"""Defines the faults that a test or simulation can inject into the fake backend."""
 
 from __future__ import annotations
 
@@ -27,20 +27,23 @@ def _every_bridge(name: str) -> bool:
 
 
 class Faults(msgspec.Struct, kw_only=True):
-    """What goes wrong; may be changed while the backend runs.
+    """Fault injection callbacks, which may be replaced while the backend runs.
 
-    :param failure: asked with (method name, uuid or "") at the beginning of each call and, as
-        ``define:commit``, between making a domain's files and recording its definition; an
-        error returned is raised there.
-    :param ignores_power_button: asked with a uuid; True leaves the guest running.
-    :param lacks_agent: asked with a uuid; True for a guest without an agent.
-    :param has_bridge: asked with a bridge of the network table; False: the host lacks it.
-    :param ignores_balloon: asked with a uuid; True leaves the guest all the memory it can have.
-    :param keeps_disks: asked with a uuid; True: the guest lets go of no disk while it runs.
-    :param leaves: asked with the uuid of a guest that could not be sent to another host. RUNNING:
-        it goes on here, as with libvirt; PAUSED: it stands still, as where libvirtd was killed;
-        FAILED: its process was killed.
-    :param loses_checkpoints: asked with a uuid at each checkpoint; True: the earlier ones are gone.
+    Unless stated otherwise, a callback receives a domain's UUID.
+
+    :param failure: called with the method name and the UUID (or "") at the start of each call, and
+        as ``define:commit`` between creating a domain's files and recording its definition. A
+        returned error is raised at that point.
+    :param ignores_power_button: True keeps the guest running after a shutdown request.
+    :param lacks_agent: True simulates a guest without a guest agent.
+    :param has_bridge: receives a bridge name from the network table. False means that the host
+        lacks the bridge.
+    :param ignores_balloon: True lets the guest keep its maximum memory.
+    :param keeps_disks: True makes the running guest ignore requests to unplug a disk.
+    :param leaves: returns the guest's state on the source after a failed migration. RUNNING: the
+        guest continues, as with libvirt. PAUSED: the guest stays paused, as if libvirtd had been
+        killed. FAILED: the guest's process was killed.
+    :param loses_checkpoints: called at each checkpoint. True discards the earlier checkpoints.
     """
 
     failure: Callable[[str, str], BlixardError | None] = _no_failure

@@ -1,4 +1,4 @@
-"""What goes on with guests of the fake backend: console, display, programs and files."""
+"""Implements guest access in the fake backend: console, display, commands and files."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from blixard.vm.fake.domains import FakeDomains
 
 
 class FakeGuests(FakeDomains):
-    """Consoles, displays and guest agents; a part of FakeBackend."""
+    """The console, display and guest agent methods of `FakeBackend`."""
 
     async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
         self._enter("console", check_uuid(uuid))
         record = self._record(uuid)
         if record.state not in ON:
             raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is off: it has no console")
-        open_one = self._consoles.get(uuid)
-        if open_one is not None and not open_one.ended:
+        existing = self._consoles.get(uuid)
+        if existing is not None and not existing.ended:
             if not force:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION, f"the console of domain {uuid} is open already"
                 )
-            open_one.end()
+            existing.end()
         domain = record.booted or record.domain
 
         async def log(data: bytes) -> None:
@@ -50,7 +50,7 @@ class FakeGuests(FakeDomains):
                 f"domain {uuid} was started without a display",
                 field="graphics",
             )
-        self._displays = [one for one in self._displays if not one[1].ended]
+        self._displays = [entry for entry in self._displays if not entry[1].ended]
         self._displays.append((uuid, display := FakeDisplay(record.domain.name)))
         return display
 

@@ -1,4 +1,4 @@
-"""CPUs and memory of a guest of the fake backend."""
+"""Computes the CPUs and memory of a running guest in the fake backend."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from blixard.vm.backend import Domain
 
 
 def at_boot(domain: Domain, *, has_balloon: bool) -> Domain:
-    """The domain as it runs once it is on: the balloon takes what the guest is not to have."""
+    """Return the domain as booted. Without a balloon driver, the guest has its maximum memory."""
     if has_balloon or not domain.max_memory_mib:
         return domain
     return replace(domain, memory_mib=domain.max_memory_mib)
 
 
 def resized(booted: Domain, wanted: Domain, *, has_balloon: bool) -> Domain:
-    """The domain as it runs with its CPUs and memory brought to `wanted`, as far as it can.
+    """Return the running domain with CPUs and memory changed to `wanted`, as far as possible.
 
-    :param booted: the domain as it runs, with the limits that it was started with.
+    :param booted: the running domain, with the limits that it was started with.
     """
     vcpus = min(wanted.vcpus, booted.max_vcpus) if wanted.max_vcpus else 0
     memory_mib = booted.memory_mib

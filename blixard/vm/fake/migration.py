@@ -1,9 +1,9 @@
-"""Moving guests of the fake backend, between nodes of one process.
+"""Simulates migration between fake backends in the same process.
 
-A guest that is received waits under the path of its control socket. That stands for the way there:
-nothing is connected. Faults are asked for at each stage, as ``send:disks`` and so on; the one at
-``send:answered`` comes when the target has the guest whole and the source does not know it. What
-becomes of the guest at its source then is a question to ``Faults.leaves``.
+The target backend registers itself under the path of the migration's control socket, and the source
+looks it up there. No socket is connected. Each stage is a fault injection point, such as
+``send:disks``. At ``send:answered``, the target has the complete guest but the source does not know
+that yet. After a failure, ``Faults.leaves`` decides the guest's state on the source.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from blixard.vm.storage import prepared_storage, remove_storage
 ON_ITS_WAY = "on its way to another host"
 ARRIVED = "arrived from another host"
 RATE = 100 * 1024 * 1024
-"""What is said of the speed, in bytes a second."""
+"""The migration speed to report, in bytes per second."""
 
 _receiving: dict[str, FakeMigration] = {}
 
 
 class FakeMigration(FakeDomains):
-    """Guests that come and go; a part of FakeBackend."""
+    """The migration methods of `FakeBackend`, for both the source and the target."""
 
     async def receive(
         self,
@@ -174,7 +174,7 @@ class FakeMigration(FakeDomains):
         return True
 
     async def _leave(self, uuid: str) -> None:
-        """What the hypervisor does by itself with a guest that it could not send."""
+        """Simulate the hypervisor's automatic handling of a guest after a failed migration."""
         record, state = self._record(uuid), self.faults.leaves(uuid)
         if state is DomainState.FAILED:
             await self._save(replace(record, state=state, reason="crashed", checkpoints={}))
@@ -182,19 +182,19 @@ class FakeMigration(FakeDomains):
             await self._save(replace(record, state=state, reason=""))
 
     async def _take_over(self, record: Record, domain: Domain) -> None:
-        """Have a guest here as it was there, standing still."""
+        """Create the migrated guest on the target, paused, with the source's state and disks."""
         self._inject("take_over", domain.uuid)
         if self._expected.get(domain.uuid) is not domain:
             raise BlixardError(Code.UNAVAILABLE, "the guest is not received any more")
         del self._expected[domain.uuid]
         booted = record.booted or record.domain
-        here = replace(domain, vcpus=booted.vcpus, memory_mib=booted.memory_mib)
+        running = replace(domain, vcpus=booted.vcpus, memory_mib=booted.memory_mib)
         await asyncio.to_thread(_copy_disks, record.domain, domain)
         await self._save(
             replace(
                 record,
                 domain=domain,
-                booted=replace(here, revision=booted.revision),
+                booted=replace(running, revision=booted.revision),
                 state=DomainState.PAUSED,
                 reason=ARRIVED,
             )
@@ -203,7 +203,7 @@ class FakeMigration(FakeDomains):
     async def _send_off(
         self, uuid: str, target: FakeMigration, told: Callable[[Sent], None]
     ) -> bool:
-        """Have the target keep a domain that is off, with its snapshots."""
+        """Migrate a stopped domain and its snapshots to the target (offline migration)."""
         try:
             record = self._record(uuid)
             if record.state in ON:
@@ -230,8 +230,8 @@ class FakeMigration(FakeDomains):
         domain = self._expected.pop(record.domain.uuid)
         await asyncio.to_thread(_copy_disks, record.domain, domain)
         for kept in snapshots.values():
-            here = settled(kept, domain)
-            await asyncio.to_thread(self._snapshot_files.save, domain.uuid, here)
+            relocated = settled(kept, domain)
+            await asyncio.to_thread(self._snapshot_files.save, domain.uuid, relocated)
         await self._save(replace(record, domain=domain, booted=None, reason=ARRIVED))
 
     async def _recall(self, uuid: str) -> bool:
@@ -244,7 +244,7 @@ class FakeMigration(FakeDomains):
 
 
 def settled(kept: Kept, here: Domain) -> Kept:
-    """A snapshot as a host keeps it on which the domain has other places. Pure."""
+    """Return a snapshot with its paths rewritten for the domain on the target host. No I/O."""
     old = kept.record.domain
     volumes = {disk.name: disk.path for disk in here.disks}
     moved = {disk.path: volumes.get(disk.name, disk.path) for disk in old.disks}
@@ -284,7 +284,7 @@ def _copy_disks(there: Domain, here: Domain) -> None:
 
 
 def _copy_written(source: Path, copy: Path) -> None:
-    """What a guest has written follows the first line, which is each host's own."""
+    """Copy the guest's writes but not the first line, which contains host-specific paths."""
     written = source.read_bytes().partition(b"\n")[2]
     own = copy.read_bytes().partition(b"\n")[0]
     copy.write_bytes(own + b"\n" + written)

@@ -1,4 +1,4 @@
-"""The networks of the fake backend: nothing is connected, and nat leases what it would."""
+"""Simulates the networks of the fake backend. Nothing is connected; only leases are computed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.vm.network_table import NAT_NETWORK, USER_NETWORK, NetworkTable
 def check_bridges(
     nics: Sequence[Nic], networks: NetworkTable, has_bridge: Callable[[str], bool]
 ) -> None:
-    """Raises FAILED_PRECONDITION for a card on a bridge that the host lacks."""
+    """Raise FAILED_PRECONDITION for a NIC on a bridge that the host lacks."""
     for place, nic in enumerate(nics):
         bridge = networks.bridges.get(nic.network)
         if bridge is not None and not has_bridge(bridge):
@@ -27,7 +27,7 @@ def check_bridges(
 
 
 def guest_addresses(nics: Sequence[Nic], networks: NetworkTable) -> tuple[str, ...]:
-    """The addresses of a running guest that takes what DHCP offers, in the order of its cards."""
+    """Return the addresses that a running guest would get from DHCP, in NIC order."""
     found = []
     for nic in nics:
         if nic.network == USER_NETWORK:
@@ -38,18 +38,18 @@ def guest_addresses(nics: Sequence[Nic], networks: NetworkTable) -> tuple[str, .
 
 
 def leases(nics: Sequence[Nic], networks: NetworkTable) -> dict[str, str]:
-    """What the cards of a running guest on nat are leased, by MAC."""
+    """Return the leased address of each NIC on the nat network, by MAC."""
     on_nat = (nic for nic in nics if nic.network == NAT_NETWORK)
     return {nic.mac: _leased(nic, networks.nat_subnet) for nic in on_nat}
 
 
 def mtus(networks: NetworkTable, has_bridge: Callable[[str], bool]) -> dict[str, int]:
-    """Of the networks whose bridge is there."""
+    """Return the MTU of each network whose bridge exists."""
     return {name: 1500 for name, bridge in networks.bridges.items() if has_bridge(bridge)}
 
 
 def _leased(nic: Nic, subnet: str) -> str:
-    """As dnsmasq does it where nobody else has the address."""
+    """Return the address that dnsmasq would lease, assuming that no other guest has it."""
     if nic.address and is_guests(subnet, nic.address):
         return nic.address
     return next(in_turn(subnet, nic.mac))

@@ -1,4 +1,4 @@
-"""Root disks of the fake backend: a short text that says what it stands for."""
+"""Manages the fake backend's root disks: placeholder files that state a size and a base image."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def make_placeholder(overlay: Overlay) -> bool:
 
 
 def is_placeholder(overlay: Overlay) -> bool:
-    """Whether the file is there; raises FAILED_PRECONDITION for a longer disk or another base."""
+    """Return whether the file exists. Raise FAILED_PRECONDITION for a larger size or other base."""
     path = Path(overlay.path)
     if not path.exists():
         return False
@@ -53,7 +53,7 @@ def placeholder_bytes(path: Path) -> int:
 
 
 def _first_line(path: Path) -> str:
-    """What follows it stands for what a guest has written."""
+    """Return the header line. The rest of the file holds the guest's writes."""
     with path.open("rb") as file:
         return file.readline().decode().rstrip("\n")
 

@@ -1,4 +1,4 @@
-"""Starting and stopping guests of the fake backend."""
+"""Implements the power operations of the fake backend."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.vm.fake.networks import check_bridges
 
 
 class FakePower(FakeDomains):
-    """Guests' power; a part of FakeBackend."""
+    """The power methods of `FakeBackend`."""
 
     async def start(self, uuid: str) -> None:
         self._enter("start", check_uuid(uuid))
@@ -46,7 +46,7 @@ class FakePower(FakeDomains):
         await self._serial.run(uuid, self._switch_off(uuid, DomainState.FAILED, "crashed"))
 
     async def pull_plug(self, uuid: str) -> None:
-        """Force the guest off as if somebody else on the host had. For simulation."""
+        """Force the guest off as if that had been done outside Blixard. For simulation."""
         await self._serial.run(uuid, self._switch_off(uuid, DomainState.STOPPED, "destroyed"))
 
     async def _start(self, uuid: str) -> None:
@@ -98,7 +98,7 @@ class FakePower(FakeDomains):
             self._let_power_off(uuid, record.boots)
 
     def _let_power_off(self, uuid: str, boot: int) -> None:
-        # Kept in _guests while it runs, and when it failed: close() then raises that.
+        # The task stays in _guests while it runs. A failed task stays too, so that close() raises.
         guest = asyncio.get_running_loop().create_task(self._power_off(uuid, boot))
         self._guests.add(guest)
         guest.add_done_callback(self._powered_off)

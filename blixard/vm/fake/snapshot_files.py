@@ -1,4 +1,4 @@
-"""Snapshots of the fake backend as files: copies of a domain's record and of its disks' texts."""
+"""Stores the fake backend's snapshots as files that hold a domain's record and disk contents."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ POWERS = {
     DomainState.STOPPING: Power.RUNNING,
     DomainState.PAUSED: Power.PAUSED,
 }
-"""What a guest was doing, by its domain's state; off in every other one."""
+"""The power state for each domain state. All other domain states mean stopped."""
 
 
 class Kept(msgspec.Struct, frozen=True, kw_only=True):
-    """One snapshot as it is kept: when it was taken (Unix ms), of what, and the disks' bytes.
+    """A stored snapshot: its creation time (Unix ms), the domain's record and the disk contents.
 
-    :param volumes: the bytes of the volumes that the guest can write, by path.
+    :param volumes: the contents of the writable volumes, by path.
     """
 
     name: str
@@ -36,30 +36,30 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def power(self) -> Power:
-        """What the guest was doing."""
+        """The guest's power state when the snapshot was taken."""
         return POWERS.get(self.record.state, Power.STOPPED)
 
 
 class SnapshotFiles:
-    """A directory of JSON files for each domain beside the domains' records. Methods block."""
+    """Stores each domain's snapshots as JSON files in a directory next to its record. Blocking."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
 
     def load(self, uuid: str) -> dict[str, Kept]:
-        """A domain's snapshots by name, without those that are removed meanwhile."""
+        """Return a domain's snapshots by name, skipping any that are removed concurrently."""
         kept = []
         try:
-            with suppress(FileNotFoundError):  # of the directory: the domain is
+            with suppress(FileNotFoundError):  # the domain's directory is being removed
                 for file in sorted(self._directory(uuid).glob("*.json")):
                     with suppress(FileNotFoundError):
                         kept.append(msgspec.json.decode(file.read_bytes(), type=Kept))
         except OSError as error:
             raise translate_os_error(error, "reading fake snapshots") from error
-        return {one.name: one for one in kept}
+        return {snapshot.name: snapshot for snapshot in kept}
 
     def save(self, uuid: str, kept: Kept) -> None:
-        """Keep a snapshot; it is there as a whole or not at all."""
+        """Save a snapshot atomically."""
         try:
             make_directory(self._directory(uuid))
             write_private(self._path(uuid, kept.name), msgspec.json.encode(kept))
@@ -67,7 +67,7 @@ class SnapshotFiles:
             raise translate_os_error(error, "saving a fake snapshot") from error
 
     def remove(self, uuid: str, name: str) -> None:
-        """Forget a snapshot, durably; ok if it is missing."""
+        """Delete a snapshot durably, if it exists."""
         try:
             if self._path(uuid, name).exists():
                 self._path(uuid, name).unlink()
@@ -76,7 +76,7 @@ class SnapshotFiles:
             raise translate_os_error(error, "removing a fake snapshot") from error
 
     def remove_all(self, uuid: str) -> None:
-        """Forget all snapshots of a domain."""
+        """Delete all snapshots of a domain."""
         try:
             if self._directory(uuid).exists():
                 shutil.rmtree(self._directory(uuid))

@@ -1,4 +1,4 @@
-"""Taking, removing and going back to snapshots in the fake backend."""
+"""Creates, deletes and reverts to snapshots in the fake backend."""
 
 from __future__ import annotations
 
@@ -20,15 +20,17 @@ from blixard.vm.snapshots import SeenSnapshot, check_order, check_snapshot
 
 
 class FakeSnapshots(FakeDomains):
-    """Snapshots; a part of FakeBackend."""
+    """The snapshot methods of `FakeBackend`."""
 
     async def snapshots(self, uuid: str) -> tuple[SeenSnapshot, ...]:
         self._enter("snapshots", check_uuid(uuid))
         self._record(uuid)
         kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
         return tuple(
-            SeenSnapshot(name=one.name, power=one.power, created_at_ms=one.created_at_ms)
-            for _, one in sorted(kept.items())
+            SeenSnapshot(
+                name=snapshot.name, power=snapshot.power, created_at_ms=snapshot.created_at_ms
+            )
+            for _, snapshot in sorted(kept.items())
         )
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
@@ -98,7 +100,7 @@ def _volumes(record: Record) -> dict[str, bytes]:
 
 
 def _restored(kept: Kept, boots: int, run: bool | None) -> Record:
-    """The record after a revert; a guest whose memory is restored has a process of its own."""
+    """Return the record after a revert. Restoring memory counts as starting a new process."""
     if kept.power is Power.STOPPED:
         return replace(
             kept.record,

@@ -1,4 +1,4 @@
-"""The files of the fake backend: one record a domain, and the guests' console logs."""
+"""Stores the fake backend's domain records and writes the guests' console logs."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _SUFFIX = ".json"
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
-    """One domain as it is kept.
+    """The stored state of one domain.
 
-    :param booted: the definition the current boot was made from.
-    :param boots: number of starts so far; names the current boot.
-    :param boot_revision: the revision the current boot was made from.
-    :param disk_bytes: size of the root disk; 0 in a record of an older version.
-    :param reverting: the order that a revert is noted with.
-    :param checkpoints: by their names, how far each disk had been written, by its file's name.
+    :param booted: the definition that the current boot was started from.
+    :param boots: the number of starts so far, which identifies the current boot.
+    :param boot_revision: the revision that the current boot was started from.
+    :param disk_bytes: the size of the root disk, or 0 in a record written by an older version.
+    :param reverting: the number of the revert request recorded by `revert_note`, or 0.
+    :param checkpoints: the write log position of each disk, by checkpoint name and disk file name.
     """
 
     domain: Domain
@@ -36,13 +36,13 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FakeStore:
-    """Records as JSON files in one directory. Every method blocks."""
+    """Stores records as JSON files in one directory. Every method blocks."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
 
     def load(self) -> dict[str, Record]:
-        """All records by uuid; raises INTERNAL naming a file that is not a record."""
+        """Return all records by UUID. Raise INTERNAL, naming the file, if a record is invalid."""
         try:
             make_directory(self._root)
             files = sorted(self._root.glob("*" + _SUFFIX))
@@ -52,14 +52,14 @@ class FakeStore:
         return {record.domain.uuid: record for record in records}
 
     def save(self, record: Record) -> None:
-        """Replace the domain's record as a whole; it holds user-data, so it is private."""
+        """Replace a domain's record atomically. The file is private because it holds user-data."""
         try:
             write_private(self._path(record.domain.uuid), msgspec.json.encode(record))
         except OSError as error:
             raise translate_os_error(error, "saving a fake domain") from error
 
     def remove(self, uuid: str) -> None:
-        """Forget the domain, durably."""
+        """Delete a domain's record durably."""
         try:
             self._path(uuid).unlink(missing_ok=True)
             fsync_path(self._root)
@@ -67,7 +67,7 @@ class FakeStore:
             raise translate_os_error(error, "removing a fake domain") from error
 
     def log_output(self, domain: Domain, data: bytes) -> None:
-        """Append to the console log what a guest printed."""
+        """Append a guest's output to its console log."""
         try:
             with Path(domain.console_log).open("ab") as log:
                 log.write(data)
@@ -75,7 +75,7 @@ class FakeStore:
             raise translate_os_error(error, f"logging the console of {domain.name}") from error
 
     def log_boot(self, domain: Domain) -> None:
-        """Append to the console log what a guest would print; nothing of the seed is executed."""
+        """Append simulated boot messages to the console log. The user-data is not executed."""
         lines = [f"fake guest {domain.name} booted"]
         if domain.seed is not None:
             size = len(domain.seed.user_data.encode())

@@ -1,4 +1,4 @@
-"""What a guest of the fake backend takes up while it runs."""
+"""Applies live configuration changes to a running guest in the fake backend."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from blixard.vm.backend import Domain
 
 
 def changed_live(booted: Domain, wanted: Domain) -> Domain:
-    """The domain as it runs once it was brought to `wanted` as far as possible."""
+    """Return the running domain after applying the changes in `wanted` that need no restart."""
     return replace(
         booted,
         revision=wanted.revision,
@@ -21,7 +21,7 @@ def changed_live(booted: Domain, wanted: Domain) -> Domain:
 
 
 def holding_on(booted: Domain, wanted: Domain) -> Domain:
-    """The domain as it runs while its guest lets go of no disk that it has."""
+    """Return the running domain after a live update in which the guest releases no disk."""
     wanted_paths = {disk.path for disk in wanted.disks}
     kept = tuple(disk for disk in booted.disks if disk.path not in wanted_paths)
     disks = wanted.disks + kept
@@ -29,7 +29,7 @@ def holding_on(booted: Domain, wanted: Domain) -> Domain:
 
 
 def not_let_go(wanted: Domain, running: Domain) -> BlixardError:
-    """The error that names what a guest keeps."""
+    """Return the error that lists the volumes that the guest has not released."""
     names = {disk.path: f"volume {disk.name}" for disk in running.disks}
     kept = [name for path, name in names.items() if path not in {d.path for d in wanted.disks}]
     return BlixardError(

@@ -1,4 +1,4 @@
-"""Volumes of the fake backend: short text files that say what they stand for. All block."""
+"""Manages the fake backend's volumes: placeholder files that state a size. All functions block."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from blixard.vm.files import make_directory, translate_os_error, write_private
 
 _HEAD_BYTES = 64
 _TEXT = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
-"""What follows it stands for what a guest has written."""
+"""The header line of a volume. The rest of the file holds the guest's writes."""
 
 
 def create_volume(path: Path, size_bytes: int) -> None:
-    """Make the file unless it is there."""
+    """Create the volume's file unless it exists."""
     try:
         make_directory(path.parent)
         if not path.exists():
@@ -26,7 +26,7 @@ def create_volume(path: Path, size_bytes: int) -> None:
 
 
 def volume_size(path: Path) -> int | None:
-    """What the file stands for; None if there is none."""
+    """Return the volume's virtual size, or None if the file does not exist."""
     try:
         with path.open("rb") as file:
             head = file.read(_HEAD_BYTES)
@@ -34,7 +34,7 @@ def volume_size(path: Path) -> int | None:
         return None
     except OSError as error:
         raise translate_os_error(error, f"reading the volume {path}") from error
-    if head.startswith(b"QFI"):  # it came with an imported VM
+    if head.startswith(b"QFI"):  # an imported VM has real qcow2 files
         return volume_files.volume_size(path)
     found = _TEXT.match(head.decode(errors="replace"))
     if found is None:
@@ -43,7 +43,7 @@ def volume_size(path: Path) -> int | None:
 
 
 def usable_size(path: Path) -> int:
-    """As volume_size; raises FAILED_PRECONDITION for a missing file as well."""
+    """Return the volume's virtual size. Raise FAILED_PRECONDITION if the file is missing."""
     size = volume_size(path)
     if size is None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"the volume's file {path} is missing")
@@ -51,7 +51,7 @@ def usable_size(path: Path) -> int:
 
 
 def grow_volume(path: Path, size_bytes: int) -> None:
-    """Make it so long, if it is shorter."""
+    """Grow the volume to `size_bytes` if it is smaller."""
     if usable_size(path) < size_bytes:
         try:
             _write(path, size_bytes)
@@ -60,7 +60,7 @@ def grow_volume(path: Path, size_bytes: int) -> None:
 
 
 def check_volumes(domain: Domain) -> None:
-    """Raises FAILED_PRECONDITION for the first that a guest could not start with."""
+    """Raise FAILED_PRECONDITION if any volume of the domain is missing or damaged."""
     for disk in domain.disks:
         usable_size(Path(disk.path))
 
