@@ -1,4 +1,4 @@
-"""Which accelerator guests get here: what the settings say, or what a guest has proved."""
+"""Selects the accelerator (KVM or TCG) from the settings or by running a probe guest."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _log = structlog.get_logger(__name__)
 
 
 async def find_accelerator(settings: Settings) -> Accelerator:
-    """What the settings say, or what a guest proved in this boot of the host.
+    """Return the configured accelerator, or the probe result, which is cached per host boot.
 
-    :raises BlixardError: FAILED_PRECONDITION where QEMU is missing.
+    :raises BlixardError: FAILED_PRECONDITION if QEMU is missing.
     """
     if settings.vm.accelerator != "auto":
         return Accelerator(settings.vm.accelerator)
@@ -31,7 +31,7 @@ async def find_accelerator(settings: Settings) -> Accelerator:
     known = await in_thread(lambda: _read_kept(kept, mark))
     if known is not None:
         return known
-    from blixard.vm.libvirt.accelerator import probe  # noqa: PLC0415 - once in a boot of the host
+    from blixard.vm.libvirt.accelerator import probe  # noqa: PLC0415 - rarely needed
 
     found = await probe()
     if found is Accelerator.TCG:
@@ -44,7 +44,7 @@ async def find_accelerator(settings: Settings) -> Accelerator:
 
 
 def _can_open_kvm() -> bool:
-    """Whether this process can; the log says why not. Blocks."""
+    """Return whether this process can open /dev/kvm, and log the reason if not. Blocking."""
     try:
         KVM_DEVICE.open("r+b", buffering=0).close()
     except FileNotFoundError:
@@ -70,14 +70,14 @@ def _can_open_kvm() -> bool:
 
 def _read_kept(kept: Path, mark: str) -> Accelerator | None:
     try:
-        said, _, value = kept.read_text().strip().rpartition(" ")
-        return Accelerator(value) if said == mark else None
+        cached_mark, _, value = kept.read_text().strip().rpartition(" ")
+        return Accelerator(value) if cached_mark == mark else None
     except (OSError, ValueError):
         return None
 
 
 def _keep(kept: Path, line: str) -> None:
-    """Spare the next start the guest; one that cannot be spared is no reason not to serve."""
+    """Cache the probe result for the next start. A write failure is only logged."""
     try:
         kept.write_text(line)
     except OSError as error:

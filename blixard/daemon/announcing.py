@@ -1,4 +1,4 @@
-"""Tells the local network by multicast DNS where this node's HTTPS listener is."""
+"""Announces this node's HTTPS listener on the local network by multicast DNS."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from blixard.security.node_identity import NodeIdentity
 
 _log = structlog.get_logger(__name__)
 
-_ANYWHERE = "192.0.2.1"  # of an example network (RFC 5737): the default route leads there
+_ANYWHERE = "192.0.2.1"  # in an example network (RFC 5737), so the default route applies
 
 
 async def announce(who: NodeIdentity, listener: str) -> None:
-    """Announce the listener until cancelled, then take it back.
+    """Announce the listener until cancelled, then withdraw the announcement.
 
-    One address is announced, on its own network alone: the others are of no use there, and the
-    networks of VMs need not know.
+    Only one address is announced, and only on its own network: other addresses are useless there,
+    and VM networks do not need the announcement.
 
-    :param listener: where it listens, as ``HOST:PORT``.
-    :raises Exception: whatever stands in the way; `failed` tells of it.
+    :param listener: the listener's address, as ``HOST:PORT``.
+    :raises Exception: on any failure; `failed` logs the error.
     """
     name, port = parse_bind_address(listener)
     address = await in_thread(lambda: _address(name))
@@ -45,16 +45,16 @@ async def announce(who: NodeIdentity, listener: str) -> None:
 
 
 def failed(error: BaseException) -> None:
-    """A node that cannot announce itself serves all the same."""
+    """Log a failed announcement. The node keeps serving."""
     _log.warning("cannot announce this node by multicast DNS", error=str(error) or repr(error))
 
 
 def _instance(who: NodeIdentity) -> str:
-    """The name of the service, a label: another cluster's node may be called the same."""
+    """Return the instance label, with a cluster ID prefix because node names can repeat."""
     cluster = who.cluster_id[:8]
     return f"{who.name[: 62 - len(cluster)]}-{cluster}"
 
 
 def _address(name: str) -> str:
-    """The listener's IPv4 address; of several the one that the default route leaves from."""
+    """Return the listener's IPv4 address; for a wildcard, the default route's source address."""
     return host.address_towards(_ANYWHERE) if is_unspecified(name) else socket.gethostbyname(name)

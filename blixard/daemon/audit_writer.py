@@ -1,4 +1,4 @@
-"""Flushes the audit trail in the background, many records at a time."""
+"""Flushes the audit log in batches in the background."""
 
 from __future__ import annotations
 
@@ -14,22 +14,23 @@ from blixard.consensus.storage.files import is_full
 from blixard.security.audit.trail import Trail
 
 PACE_SECONDS = 0.2
-"""The least time between two flushes: the consensus log has every change already."""
+"""Minimum time between flushes. The delay is safe: the consensus log has every change."""
 FULL_SECONDS = 5.0
-"""How long to wait where the disk was full."""
+"""Delay before a retry when the disk is full."""
 COUNTED_SECONDS = 3600.0
-"""How long denied reads are only counted; see security.audit.attempts."""
+"""Period in which denied reads are only counted; see `blixard.security.audit.attempts`."""
 
 _log = structlog.get_logger(__name__)
 
 
 class AuditWriter:
-    """Started once, after the trail is open; `close` writes down what is left."""
+    """Background flusher. Start it once, after the trail is open; `close` flushes the rest."""
 
     def __init__(self, trail: Trail, *, on_failure: Callable[[BaseException], None]) -> None:
-        """
-        :param on_failure: called when records cannot be written although there is space: what
-            the disk holds is then not known, and the process must end. It starts from the log.
+        """Create the writer without starting it.
+
+        :param on_failure: called when a write fails for a reason other than a full disk. The file's
+            contents are then unknown, so the process must exit and replay the consensus log.
         """
         self._trail = trail
         self._on_failure = on_failure
@@ -37,9 +38,9 @@ class AuditWriter:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Flush from now on."""
+        """Start the flush task."""
         self._trail.on_pending = self._pending.set
-        self._pending.set()  # what replay handed in
+        self._pending.set()  # flush the records produced by log replay
         self._task = spawn(self._run(), name="audit", on_failure=self._on_failure)
 
     async def close(self) -> None:
@@ -65,7 +66,7 @@ class AuditWriter:
             await asyncio.sleep(await self._flush(flush))
 
     async def _flush(self, flush: Callable[[], None]) -> float:
-        """Flush, and say how long to wait before the next time."""
+        """Flush, and return the seconds to wait before the next flush."""
         try:
             await in_thread(flush)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""The state machine of a node, whose every change is handed to the audit log."""
+"""Builds a state machine that records every applied change in the audit log."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _log = structlog.get_logger(__name__)
 
 
 def open_trail(trail: Trail) -> None:
-    """Open the audit log. Blocking. :raises BlixardError: what stands in the way."""
+    """Open the audit log. Blocking. :raises BlixardError: if the log cannot be opened."""
     try:
         trail.open()
     except OSError as error:
@@ -26,7 +26,7 @@ def open_trail(trail: Trail) -> None:
 
 
 def audited(trail: Trail) -> StateMachine:
-    """An empty state. What a replay brings that the audit log has already is passed over."""
+    """Return an empty state machine. Replayed entries that are already audited are skipped."""
 
     def applied(
         index: int, before: ClusterState, command: c.Command, after: ClusterState, o: Outcome
@@ -35,7 +35,7 @@ def audited(trail: Trail) -> StateMachine:
             trail.changed(index, audit.describe(before, command, after, o))
 
     def restored(index: int) -> None:
-        """A snapshot that holds more than the audit log: older than that, or moved away."""
+        """Record a gap if the snapshot is ahead of the audit log, which is newer or was moved."""
         if index > trail.index:
             gap = audit.lost(machine.state, trail.index + 1, index)
             _log.warning("the audit log lacks entries that a snapshot replaced", gap=gap.resource)

@@ -1,4 +1,4 @@
-"""The stores for backups of VMs, as the settings name them: their scrubs and their gauges."""
+"""Sets up the configured VM backup stores, their scrub tasks and their gauges."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.observability.metrics import Metrics
 def backup_stores(
     settings: Settings, cluster_id: Callable[[], str], on_failure: Callable[[BaseException], None]
 ) -> Stores:
-    """None of them is looked at: a node starts whatever their mounts do."""
+    """Create the stores without accessing them, so that a bad mount cannot block startup."""
     return Stores(
         {name: Path(path) for name, path in settings.backup.stores.items()},
         indexes=Path(settings.node.data_dir) / "backup-indexes",
@@ -33,7 +33,7 @@ def start_scrubs(
     now_ms: Callable[[], int],
     on_failure: Callable[[BaseException], None],
 ) -> list[asyncio.Task[None]]:
-    """One task for each store, so a hung store delays no other. The caller cancels them."""
+    """Start one task per store, so a hung store delays no other. The caller cancels the tasks."""
     return [
         spawn(
             Scrubber(

@@ -1,4 +1,4 @@
-"""What stands in for the daemon around a node that runs without one, as in tests."""
+"""Provides stubs for a node that runs without a daemon around it, as in tests."""
 
 from __future__ import annotations
 
@@ -18,39 +18,39 @@ from blixard.vm.tunnels import Tunnel
 
 
 async def nobody() -> None:
-    """There is nobody to connect to."""
+    """Do nothing: there are no peers to connect to."""
 
 
 class Stays:
-    """`services.core.Moves` of a node that nobody would start anew."""
+    """`blixard.services.core.Moves` stub for a node that no daemon would restart."""
 
     async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
-        """Raises UNSUPPORTED."""
+        """Raise UNSUPPORTED."""
         raise BlixardError(Code.UNSUPPORTED, "this node cannot join another cluster")
 
     async def leave(self) -> None:
-        """Raises UNSUPPORTED."""
+        """Raise UNSUPPORTED."""
         raise BlixardError(Code.UNSUPPORTED, "this node cannot leave its cluster")
 
 
 class Unseen:
-    """`services.core.Certificates` of a node without listeners."""
+    """`blixard.services.core.Certificates` stub for a node without listeners."""
 
     @property
     def held(self) -> NodeCredentials:
-        """Raises UNSUPPORTED."""
+        """Raise UNSUPPORTED."""
         raise BlixardError(Code.UNSUPPORTED, "this node has no certificate")
 
     async def renew(self) -> NodeCredentials:
-        """Raises UNSUPPORTED."""
+        """Raise UNSUPPORTED."""
         return self.held
 
 
 class NoImages:
-    """`images.ports.ImageMover` of a node that shares none."""
+    """`blixard.images.ports.ImageMover` stub for a node that does not share images."""
 
     async def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
-        """Raises FAILED_PRECONDITION."""
+        """Raise FAILED_PRECONDITION."""
         for none in self.transfers():
             yield none
         raise BlixardError(
@@ -59,48 +59,48 @@ class NoImages:
         )
 
     def transfers(self) -> tuple[Transfer, ...]:
-        """None."""
+        """Return no transfers."""
         return ()
 
     async def cancel(self, sha256: str) -> None:
-        """There is nothing to end."""
+        """Do nothing: there are no transfers to cancel."""
 
 
 class NoTunnels:
-    """`vm.tunnels.Tunnels` of a node that reaches no others."""
+    """`blixard.vm.tunnels.Tunnels` stub for a node without peer connections."""
 
     async def make_ready(self) -> None:
-        """There is nothing to make ready."""
+        """Do nothing: there is no tunnel process to start."""
 
     async def admit(self, peer: str, operation: str, sockets: Sockets) -> TunnelOffer:
-        """Raises UNAVAILABLE."""
+        """Raise UNAVAILABLE."""
         raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {peer} yet")
 
     async def open(self, offer: TunnelOffer, sockets: Sockets) -> Tunnel:
-        """Raises UNAVAILABLE."""
+        """Raise UNAVAILABLE."""
         raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {offer.node} yet")
 
 
 class NoStandbyWays:
-    """`reconcile.standby_ports.StandbyWays` of a node that reaches no others."""
+    """`blixard.reconcile.standby_ports.StandbyWays` stub for a node without peer connections."""
 
     def connect(self, holder: str, uuid: str, epoch: int) -> NoReturn:
-        """Raises UNAVAILABLE."""
+        """Raise UNAVAILABLE."""
         raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {holder} yet")
 
     def serve(self, admit: object) -> None:
-        """Nobody will connect."""
+        """Do nothing: no peer will connect."""
 
 
 def no_others() -> TransportStatusReply:
-    """`services.core.Core.transports` of a node without listeners: raises UNSUPPORTED."""
+    """Raise UNSUPPORTED; stub for `blixard.services.core.Core.transports`."""
     raise BlixardError(Code.UNSUPPORTED, "this node calls no others")
 
 
 def not_located(member: int, address: str) -> None:
-    """There are no others that could be anywhere."""
+    """Do nothing: there are no peers whose address could be updated."""
 
 
 async def no_answer(node: str, request: Value) -> Value:
-    """`services.core.Ask` of a node without listeners: raises UNAVAILABLE."""
+    """Raise UNAVAILABLE; stub for `blixard.services.core.Ask`."""
     raise BlixardError(Code.UNAVAILABLE, f"node {node} cannot be reached from here")

@@ -1,4 +1,4 @@
-"""What ``blixardd --recover`` and ``--restore`` say and ask."""
+"""Prints the warnings and confirmation prompt of ``blixardd --recover`` and ``--restore``."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _TOKENS = "\nAll API tokens are revoked: the backup does not know which were sin
 
 
 def begin_anew(settings: Settings, backup: Path | None, *, yes: bool) -> int:
-    """Prepare, ask, and do it; the exit code."""
+    """Prepare the recovery, ask for confirmation, apply it, and return the exit code."""
     if settings.consensus.engine == "etcd":
         _say("blixardd: error: the log is in etcd: restore that, by etcdctl snapshot restore")
         return 1
@@ -48,7 +48,7 @@ def begin_anew(settings: Settings, backup: Path | None, *, yes: bool) -> int:
 
 
 def warning(fresh: Fresh) -> str:
-    """What is going to happen, for the person who decides it."""
+    """Return the warning that the operator reads before confirming."""
     lost = ", ".join(fresh.lost)
     newest = datetime.fromtimestamp(fresh.state.clock_ms / 1000, UTC)
     return _WARNING.format(

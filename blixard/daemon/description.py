@@ -1,4 +1,4 @@
-"""What a node tells the cluster of itself."""
+"""Builds the record with which a node registers in the cluster state."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _log = structlog.get_logger(__name__)
 
 
 async def describe(settings: Settings, backend: Backend, address: str) -> NodeRecord:
-    """This node: its hypervisor, its settings, its version."""
+    """Return this node's record, built from its hypervisor, settings and version."""
     facts = await _host_facts(backend)
     return NodeRecord(
         name=settings.node.name,
@@ -48,7 +48,7 @@ async def describe(settings: Settings, backend: Backend, address: str) -> NodeRe
 
 
 async def _host_facts(backend: Backend) -> HostFacts:
-    """Asks until libvirt answers: its first probe of a new QEMU can outlast a call's timeout."""
+    """Retry until libvirt responds: its first probe of a new QEMU can exceed the call timeout."""
     while True:
         try:
             return await backend.facts()
@@ -60,7 +60,7 @@ async def _host_facts(backend: Backend) -> HostFacts:
 
 
 def legible(record: NodeRecord, level: int) -> NodeRecord:
-    """What of a record can be read by every member of a cluster of that feature level."""
+    """Return the record without the fields that nodes at this feature level cannot read."""
     if level < PLATFORM_LEVEL:
         record = replace(record, offer=msgspec.UNSET)
     if level < ADDRESSES_LEVEL:
@@ -69,7 +69,7 @@ def legible(record: NodeRecord, level: int) -> NodeRecord:
 
 
 async def until_decided(put: Callable[[], Awaitable[None]]) -> None:
-    """Repeat a change until the cluster can decide it: most voters have to be up."""
+    """Retry a change until the cluster has quorum to commit it."""
     while True:
         try:
             return await put()

@@ -1,4 +1,4 @@
-"""The directories that the settings name, made before anything is opened in them."""
+"""Creates the configured directories before anything is opened in them."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _EDIT = (
 
 
 def prepare(settings: Settings) -> None:
-    """Make those that guests' disks and images lie in; QEMU's user has to pass them. Blocking.
+    """Create the disk and image directories so that QEMU's user can traverse them. Blocking.
 
-    :raises BlixardError: FAILED_PRECONDITION naming the directory, and what to do about it.
+    :raises BlixardError: FAILED_PRECONDITION with the directory and the remedy.
     """
     data, images = Path(settings.node.data_dir), Path(settings.p2p.image_cache_dir)
     for setting, directory in (

@@ -1,4 +1,4 @@
-"""The consensus engine that the settings name."""
+"""Builds the configured consensus engine (embedded Raft or etcd)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from blixard.consensus.etcd.engine import EtcdEngine
 
 Engine: TypeAlias = "RaftEngine | EtcdEngine"
-"""What a node asks of either: `Consensus`, `Membership`, `Inbox`, and who it is."""
+"""Either engine. Both provide `Consensus`, `Membership`, `Inbox` and the node's identity."""
 
 
 def make_engine(
@@ -35,11 +35,11 @@ def make_engine(
     name_of: Callable[[int], str],
     before_snapshot: Callable[[int], None],
 ) -> Engine:
-    """The engine, not started.
+    """Create the engine without starting it.
 
-    :param network: the way to other members, for the engine that has one of its own.
-    :param name_of: the name of a member by its number.
-    :param before_snapshot: as the engines'.
+    :param network: the peer network; only the Raft engine uses it.
+    :param name_of: maps a member ID to the member's name.
+    :param before_snapshot: passed to the engine unchanged.
     """
     data, every = Path(settings.node.data_dir), settings.consensus.snapshot_every_entries
     if settings.consensus.engine != "etcd":
@@ -52,7 +52,7 @@ def make_engine(
             options=raft_options.Options(snapshot_entries=every),
             before_snapshot=before_snapshot,
         )
-    # Not needed for the other engine, and long to import.
+    # Imported late: the etcd modules are slow to import and the Raft engine does not need them.
     from blixard.consensus.etcd import options as etcd_options  # noqa: PLC0415
     from blixard.consensus.etcd.access import Access  # noqa: PLC0415
     from blixard.consensus.etcd.engine import EtcdEngine  # noqa: PLC0415
@@ -80,14 +80,14 @@ def make_engine(
 
 
 class Settled:
-    """`services.core.Moves` of a node whose log is in etcd."""
+    """`blixard.services.core.Moves` for an etcd node, which cannot change cluster while running."""
 
     async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
-        """Raises UNSUPPORTED."""
+        """Raise UNSUPPORTED."""
         raise self._unsupported()
 
     async def leave(self) -> None:
-        """Raises UNSUPPORTED."""
+        """Raise UNSUPPORTED."""
         raise self._unsupported()
 
     def _unsupported(self) -> BlixardError:
@@ -104,7 +104,7 @@ def _path(text: str) -> Path | None:
 
 
 def _found_on_etcd(settings: Settings) -> Identity:
-    """Who begins a new log. :raises BlixardError: where this node had one already."""
+    """Return the identity for a new log. :raises BlixardError: if this node already had a log."""
     data, etcd = Path(settings.node.data_dir), settings.consensus.etcd
     if (data / "pki").exists():
         raise BlixardError(
@@ -117,7 +117,7 @@ def _found_on_etcd(settings: Settings) -> Identity:
 
 
 def _configuration(machine: StateMachine, own: int) -> ConfState:
-    """The members table; before there is one, the founder alone."""
+    """Derive the configuration from the members table; if it is empty, only this node votes."""
     members = machine.state.members_sorted()
     if not members:
         return ConfState(voters=(own,))

@@ -1,4 +1,4 @@
-"""Whose log a node opens: a member's goes on, a new node founds a cluster of one."""
+"""Opens a node's Raft log, and bootstraps a single-node cluster on the first start."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ from blixard.model.errors import BlixardError, Code
 from blixard.state import codec
 
 NUMBERS = 2**53 - 1
-"""Members' numbers go through JSON, whose readers have no larger ones."""
+"""Largest member ID. IDs pass through JSON, where larger integers lose precision."""
 
 _log = structlog.get_logger(__name__)
 
 
 def open_log(data: Path) -> RaftStore:
-    """Open the log in a node's data directory, making what a first start needs. Blocking.
+    """Open the log in a node's data directory, creating it on the first start. Blocking.
 
-    :raises BlixardError: as `RaftStore.open`; FAILED_PRECONDITION also where the node has a
-        cluster's certificates and no log.
+    :raises BlixardError: as `RaftStore.open`; also FAILED_PRECONDITION if the node has a cluster's
+        certificates but no log.
     """
     directory = data / "raft"
     match state_of(directory):
@@ -59,7 +59,7 @@ def open_log(data: Path) -> RaftStore:
 
 
 def new_identity(cluster_id: str = "") -> Identity:
-    """A new member, by default of a new cluster."""
+    """Return a new member identity, by default in a new cluster."""
     return Identity(
         cluster_id=cluster_id or str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
         node_id=1 + secrets.randbelow(NUMBERS),
@@ -68,8 +68,7 @@ def new_identity(cluster_id: str = "") -> Identity:
 
 
 def _cluster_of(directory: Path) -> str:
-    """The cluster that the single-node engine's log says it is; empty where it was stopped before
-    it said so."""
+    """Return the cluster ID in the single-node engine's log, or '' if none was written yet."""
     lock = DirectoryLock.acquire(directory)
     try:
         lift_guard(directory)

@@ -1,4 +1,4 @@
-"""What the metrics page says of the state and of this host, counted when somebody looks."""
+"""Updates the gauges for the cluster state and this host when metrics are scraped."""
 
 from __future__ import annotations
 
@@ -27,32 +27,32 @@ _DISK_SECONDS = 3.0
 
 
 def update_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, here: str) -> None:
-    """Bring the gauges of the state up to date. :param here: the name of this node."""
+    """Update the gauges of the cluster state. :param here: the name of this node."""
     metrics.applied_index.set(applied_index)
     metrics.set_vms(Counter(vm.state.value for vm in state.vms.values()))
     metrics.node.set_vms(Counter(vm.state.value for vm in state.vms_on(here)))
     contents = {image.sha256: image.size_bytes for image in state.images.values()}
     metrics.cluster.set_images(len(state.images), sum(contents.values()))
     metrics.cluster.set_operations(
-        Counter((one.kind, one.state) for one in state.operations.values())
+        Counter((operation.kind, operation.state) for operation in state.operations.values())
     )
     old_disks = counted(state)
     metrics.cluster.old_disks.set(len(old_disks))
-    metrics.cluster.old_disk_bytes.set(sum(one.size_bytes for one in old_disks))
+    metrics.cluster.old_disk_bytes.set(sum(disk.size_bytes for disk in old_disks))
     metrics.cluster.split_brains.set(len(split_brains.unresolved(state)))
-    damaged = {one.sha256 for one in state.images.values() if here in one.damaged_on}
+    damaged = {image.sha256 for image in state.images.values() if here in image.damaged_on}
     metrics.images_damaged.set(len(damaged))
     overdue = (op for op in state.operations.values() if op.overdue and not op.ended)
     metrics.migrations.overdue.set(sum(1 for _ in overdue))
     metrics.migrations.over(
-        one
-        for one in state.operations.values()
-        if one.ended and one.plan is UNSET and here == _has_it(one)
+        operation
+        for operation in state.operations.values()
+        if operation.ended and operation.plan is UNSET and here == _has_it(operation)
     )
 
 
 def update_standbys(metrics: Metrics, state: ClusterState, here: str, now_ms: int) -> None:
-    """Every node tells of all VMs: their own node may be the one that is gone."""
+    """Update the replication gauges. Every node reports all VMs, as a VM's node may be down."""
     protected = [vm for vm in state.vms.values() if vm.spec.protect.copies]
     metrics.standbys.set_vms(
         [is_late(vm, state, now_ms) for vm in protected],
@@ -64,13 +64,15 @@ def update_standbys(metrics: Metrics, state: ClusterState, here: str, now_ms: in
         sum(any(replica.is_damaged for replica in vm.kept_standbys) for vm in protected)
     )
     held = (state.vms[uuid].standby_on(here) for uuid in state.holdings.get(here, ()))
-    metrics.standbys.held_bytes.set(sum(one.size_bytes for one in held if one and one.is_whole))
+    metrics.standbys.held_bytes.set(
+        sum(replica.size_bytes for replica in held if replica and replica.is_whole)
+    )
 
 
 def update_standing(
     metrics: Metrics, state: ClusterState, standing: Standing, clocks: Clocks
 ) -> None:
-    """Who leads, and how the members' clocks differ, as far as this node knows."""
+    """Update the leadership and clock offset gauges from this node's view."""
     metrics.node.leads.set(standing.leads)
     metrics.node.has_leader.set(bool(standing.leader))
     metrics.node.clock_offset.clear()
@@ -80,7 +82,7 @@ def update_standing(
 
 
 async def update_host(metrics: Metrics, store: ImageStore, certificates: Certificates) -> None:
-    """The ends of certificates and the store's space. A disk that fails takes nothing else away."""
+    """Update certificate expiry and image store usage. A failing disk affects no other gauge."""
     with suppress(BlixardError):  # a node without listeners has no certificate
         held = described(certificates.held)
         for name, certificate in (("node", held.certificate), ("ca", held.ca)):
@@ -93,6 +95,6 @@ async def update_host(metrics: Metrics, store: ImageStore, certificates: Certifi
     metrics.node.store_free.set(free)
 
 
-def _has_it(one: OperationRecord) -> str:
-    """The node that has the VM of an operation that is over."""
-    return one.target if one.state is OperationState.COMPLETED else one.source
+def _has_it(operation: OperationRecord) -> str:
+    """Return the node that has the VM after a finished operation."""
+    return operation.target if operation.state is OperationState.COMPLETED else operation.source

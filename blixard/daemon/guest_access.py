@@ -1,4 +1,4 @@
-"""The way of services to the guests of a node that may have no hypervisor yet."""
+"""Gives services access to a node's guests, or an error while the hypervisor is not ready."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from blixard.vm.display import DisplayStream
 
 
 class GuestAccess:
-    """What services.core.Core needs of the hypervisor and of who works on the VMs.
+    """The hypervisor and `VmWork` calls that `blixard.services.core.Core` needs.
 
-    Each call raises BlixardError, UNAVAILABLE with the reason, until both are set.
+    Each call raises BlixardError (UNAVAILABLE) until the attribute that it uses, `backend` or
+    `work`, is set.
 
-    :param reason: why they are not there.
+    :param reason: returns why the node is not ready, for the error message.
     """
 
     def __init__(self, reason: Callable[[], str]) -> None:
@@ -27,7 +28,7 @@ class GuestAccess:
         self.work: VmWork | None = None
 
     def ready_backend(self) -> Backend:
-        """The hypervisor."""
+        """Return the hypervisor backend."""
         if self.backend is None:
             raise self._not_ready()
         return self.backend
@@ -52,9 +53,9 @@ class GuestAccess:
         """As VmWork.end_guest."""
         await self._ready_work().end_guest(uuid)
 
-    async def admit(self, one: OperationRecord) -> bytes:
+    async def admit(self, operation: OperationRecord) -> bytes:
         """As VmWork.admit."""
-        return await self._ready_work().admit(one)
+        return await self._ready_work().admit(operation)
 
     async def start_alone(self, vm: VmRecord, said: str) -> None:
         """As VmWork.start_alone."""

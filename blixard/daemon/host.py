@@ -1,4 +1,4 @@
-"""What the daemon asks of its host: names, addresses, users, groups, this boot."""
+"""Queries the host for its names, addresses, users, groups and boot ID."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ _SCOPE_GLOBAL = "00"
 
 
 def names() -> tuple[str, ...]:
-    """The names and addresses under which clients reach this host, sorted, none twice."""
+    """Return the names and addresses by which clients reach this host, sorted and unique."""
     found = {"localhost", "127.0.0.1", "::1", socket.gethostname().lower().rstrip(".")}
     return tuple(sorted(found | _ipv4_addresses() | _ipv6_addresses()))
 
 
 def _ipv4_addresses() -> set[str]:
-    """The first IPv4 address of each interface."""
+    """Return the first IPv4 address of each interface."""
     return {_ipv4_address(name) for _, name in socket.if_nameindex()} - {""}
 
 
 def _ipv4_address(name: str) -> str:
-    """The first IPv4 address of an interface (netdevice(7)); '' where it has none."""
+    """Return the first IPv4 address of an interface (netdevice(7)), or '' if it has none."""
     request = struct.pack("256s", name.encode()[:15])
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
@@ -41,7 +41,7 @@ def _ipv4_address(name: str) -> str:
 
 
 def _ipv6_addresses() -> set[str]:
-    """The global IPv6 addresses, as /proc/net/if_inet6 lists them."""
+    """Return the global IPv6 addresses listed in /proc/net/if_inet6."""
     table = Path("/proc/net/if_inet6")
     if not table.exists():
         return set()
@@ -50,9 +50,9 @@ def _ipv6_addresses() -> set[str]:
 
 
 def lan_address() -> str:
-    """The address by which others most likely reach a host that has no default route; '' for none.
+    """Return the likeliest reachable address of a host without a default route, or ''.
 
-    That of a network card, or of a bridge that has one, comes before those of inner networks.
+    A physical NIC, or a bridge that contains one, is preferred to internal networks.
     """
     found = []
     for index, name in socket.if_nameindex():
@@ -78,14 +78,14 @@ def _is_up(name: str) -> bool:
     try:
         return Path("/sys/class/net", name, "operstate").read_text().strip() != "down"
     except OSError:
-        return True  # where /sys tells of other interfaces, as in some containers
+        return True  # /sys can list different interfaces, as in some containers
 
 
 def boot_id() -> str:
-    """The id of this boot, as programs of the host see it.
+    """Return the boot ID as other programs on the host see it.
 
-    The unit says it. Its sandbox has a /proc of its own, and where the host is a container, that
-    has the id of the machine around it.
+    The systemd unit passes the ID in BOOT_ID. The unit's sandbox has its own /proc, which shows the
+    outer machine's boot ID if the host is a container.
     """
     try:
         return str(UUID(os.environ["BOOT_ID"]))
@@ -94,21 +94,21 @@ def boot_id() -> str:
 
 
 def is_going_down() -> bool:
-    """Whether systemd runs this daemon, and shuts the host down or reboots it. Blocks briefly."""
+    """Return whether this daemon runs under systemd and the host is stopping. Blocks briefly."""
     if "NOTIFY_SOCKET" not in os.environ:
         return False
     try:
-        said = subprocess.run(
+        result = subprocess.run(
             ["systemctl", "is-system-running"], capture_output=True, timeout=5, check=False
         )
     except (OSError, subprocess.TimeoutExpired):
         return False
-    return said.stdout.strip() == b"stopping"
+    return result.stdout.strip() == b"stopping"
 
 
 @cache
 def user_name(uid: int) -> str:
-    """The name of a user, or ``uid N`` where there is none."""
+    """Return the name of a user, or ``uid N`` if the user is unknown."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -116,7 +116,7 @@ def user_name(uid: int) -> str:
 
 
 def group_exists(name: str) -> bool:
-    """Whether the host has that group."""
+    """Return whether the group exists on this host."""
     try:
         grp.getgrnam(name)
     except KeyError:
@@ -125,11 +125,11 @@ def group_exists(name: str) -> bool:
 
 
 def address_towards(host: str) -> str:
-    """The address of this host from which it reaches another one.
+    """Return the source address that this host uses to reach `host`.
 
-    :raises OSError: where there is no way there.
+    :raises OSError: if there is no route.
     """
-    family, _, _, _, there = socket.getaddrinfo(host, 1, type=socket.SOCK_DGRAM)[0]
+    family, _, _, _, destination = socket.getaddrinfo(host, 1, type=socket.SOCK_DGRAM)[0]
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
-        probe.connect(there)  # chooses a route, and sends nothing
+        probe.connect(destination)  # chooses a route, and sends nothing
         return str(probe.getsockname()[0])

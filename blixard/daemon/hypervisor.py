@@ -1,4 +1,4 @@
-"""Choosing the VM backend that the settings name."""
+"""Builds the configured hypervisor backend."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from blixard.vm.network_table import NetworkTable
 async def make_backend(
     settings: Settings, *, owner: str, clock_trusted: Callable[[], bool] = lambda: True
 ) -> Backend:
-    """The backend, not yet open.
+    """Create the backend without opening it.
 
-    :param owner: marks the domains of this node, so that others on the host are left alone.
+    :param owner: marks this node's domains, so that other domains on the host are not touched.
     :param clock_trusted: whether guests may get the time from this host's clock.
-    :raises BlixardError: FAILED_PRECONDITION where the host lacks what it needs.
+    :raises BlixardError: FAILED_PRECONDITION if the host lacks a prerequisite.
     """
     if settings.vm.backend == "fake":
-        from blixard.vm.fake import FakeBackend  # noqa: PLC0415 - hosts with guests have the other
+        from blixard.vm.fake import FakeBackend  # noqa: PLC0415 - not needed on real hosts
 
         return FakeBackend(Path(settings.node.data_dir) / "fake", networks=networks(settings))
     try:
@@ -44,7 +44,7 @@ async def make_backend(
 
 
 def networks(settings: Settings) -> NetworkTable:
-    """The networks that the settings give to VMs."""
+    """Return the VM networks defined in the settings."""
     return NetworkTable(
         bridges={name: network.bridge for name, network in settings.networks.items()},
         nat_name=settings.vm.nat_network,

@@ -1,4 +1,4 @@
-"""The parts of a node that have to do with images, made from its settings."""
+"""Builds a node's image store, fetcher and scrubber from its settings."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ GIB = 1024**3
 
 
 def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
-    """The store, not yet open. `level` gives the feature level that the cluster has by now."""
+    """Create the store without opening it. `level` returns the cluster's current feature level."""
     return ImageStore(
         Path(settings.p2p.image_cache_dir),
         max_bytes=settings.p2p.max_cache_size_gb * GIB,
@@ -32,7 +32,7 @@ def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
 
 
 def make_fetcher(settings: Settings, store: ImageStore) -> Fetcher:
-    """What imports from URLs."""
+    """Create the fetcher that imports images from URLs."""
     images = settings.images
     return Fetcher(
         store,
@@ -49,7 +49,7 @@ def make_fetcher(settings: Settings, store: ImageStore) -> Fetcher:
 def make_scrub(
     settings: Settings, store: ImageStore, metrics: Metrics, report: Callable[[], Awaitable[None]]
 ) -> Scrub:
-    """What reads images again; `report` as for `Scrub`."""
+    """Create the scrubber that periodically verifies images. `report` is passed to `Scrub`."""
     return Scrub(
         store,
         interval_seconds=settings.images.scrub_interval_hours * 3600,

@@ -1,4 +1,4 @@
-"""Images from and to other nodes: this node's mover, and what it needs of the daemon."""
+"""Connects this node's image transfer process (the mover) to the daemon."""
 
 from __future__ import annotations
 
@@ -26,11 +26,13 @@ _log = structlog.get_logger(__name__)
 
 
 class ImageSharing:
-    """`mover` brings images here; `answer` is for members who want them, as lines.Answers.
+    """Image transfers between nodes: `mover` fetches images, `answer` serves peers' requests.
 
-    :param lines: to other members, over each transport, the one to be preferred first.
-    :param state: the newest applied one.
-    :param on_failure: hears of a defect.
+    `answer` implements `blixard.transport.lines.Answers`.
+
+    :param lines: the peer streams of each transport, in order of preference.
+    :param state: returns the latest applied state.
+    :param on_failure: called on an unexpected exception.
     """
 
     def __init__(
@@ -64,12 +66,12 @@ class ImageSharing:
         ).answer
 
     async def adopt(self, credentials: NodeCredentials) -> None:
-        """Show another certificate on new lanes."""
+        """Present a new certificate on new data channels."""
         self._credentials = credentials_of(credentials)
         await self.mover.keeper.tell(m.Present(credentials=self._credentials))
 
     async def forget(self, number: int) -> None:
-        """A member was removed: end what goes on with it."""
+        """End the transfers with a member that was removed."""
         if name := self._names.pop(number, ""):
             await self.mover.keeper.tell(m.Forget(peer=name))
 
@@ -102,7 +104,7 @@ class ImageSharing:
                 listening.close()
 
     def _listen(self) -> socket.socket | None:
-        """Where other nodes fetch images. Without it, they come over the nodes' other ports."""
+        """Listen for nodes that fetch images. On failure return None: peer streams are used."""
         address = self._settings.bind_address
         try:
             return listen(address)

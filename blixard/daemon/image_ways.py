@@ -1,7 +1,8 @@
-"""How the daemons of two members talk about images, over the lines between them.
+"""Negotiates image transfers between two daemons over a peer stream.
 
-Who wants an image sends a `_Wanted`. Where it asks for a lane, the answer is an `_Offered`. Else
-the line carries the link: both sides send on what their movers say, as it comes.
+The fetching node sends a `_Wanted`. If that message requests a data channel, the reply is an
+`_Offered`. Otherwise the peer stream carries the transfer: both daemons relay the bytes of their
+transfer processes (movers).
 """
 
 from __future__ import annotations
@@ -27,20 +28,20 @@ from blixard.model.transfer import Carrier
 from blixard.transport.lines import IMAGE, Line, Lines
 
 ANSWER_SECONDS = 10.0
-"""How long a member may take to answer over one transport, before another one is tried."""
+"""Time a peer has to respond on one transport before the next transport is tried."""
 GOODBYE_SECONDS = 10.0
 PIECE_BYTES = 256 * 1024
 
 
 class _Wanted(msgspec.Struct, frozen=True, array_like=True):
-    """`carrier`: a lane is asked for, or else what the line runs over, which carries the image."""
+    """An image request. `carrier` is LANE for a data channel, else the stream's own transport."""
 
     sha256: str
     carrier: Carrier
 
 
 class _Offered(msgspec.Struct, frozen=True, array_like=True):
-    """`host` is empty where lanes are taken at the member's own address; `port` 0: nowhere."""
+    """A data channel offer. Empty `host`: use the member's address. `port` 0: no listener."""
 
     host: Annotated[str, msgspec.Meta(max_length=253)]
     port: Annotated[int, msgspec.Meta(ge=0, le=65535)]
@@ -54,10 +55,10 @@ _offered = msgspec.msgpack.Decoder(_Offered)
 
 
 class ImageWays:
-    """Implements images.mover.ports.Ways.
+    """Implements `blixard.images.mover.ports.Ways`.
 
-    :param lines: those of each transport, the one to be preferred first.
-    :param member: a member by its name; None where there is none.
+    :param lines: the peer streams of each transport, in order of preference.
+    :param member: looks up a member by name; returns None if unknown.
     """
 
     def __init__(
@@ -88,15 +89,15 @@ class ImageWays:
         if not offered.port:
             return None
         host = await host_of(offered.host, member)
-        who = peer_of(self._cluster_id, member)
-        return Offer(peer=who, host=host, port=offered.port, ticket=offered.ticket)
+        identity = peer_of(self._cluster_id, member)
+        return Offer(peer=identity, host=host, port=offered.port, ticket=offered.ticket)
 
     async def carry(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
         """As Ways.carry."""
         line, carrier = await self._open(self._found(peer), sha256, None)
-        ours, theirs = _pair()
-        spawn(_carry(line, ours), name=f"image from {peer}", on_failure=_ended)
-        return theirs, carrier
+        daemon_end, mover_end = _pair()
+        spawn(_carry(line, daemon_end), name=f"image from {peer}", on_failure=_ended)
+        return mover_end, carrier
 
     def _found(self, peer: str) -> MemberRecord:
         member = self._member(peer)
@@ -107,7 +108,7 @@ class ImageWays:
     async def _open(
         self, member: MemberRecord, sha256: str, asked: Carrier | None
     ) -> tuple[Line, Carrier]:
-        """A line on which a member has been told what is wanted, and what it runs over."""
+        """Open a peer stream, send the request, and return the stream and its transport."""
         problem = _silent(member.name)
         for carrier, lines in self._lines:
             line = lines.open(member.id, IMAGE)
@@ -130,11 +131,11 @@ class ImageWays:
 
 
 class ImageAnswers:
-    """The other side: transport.lines.Answers for images.
+    """The serving side: implements `blixard.transport.lines.Answers` for images.
 
-    :param keeper: has this node's mover.
-    :param host: where lanes are taken, if not at this member's own address; else ''.
-    :param member: a member by its number.
+    :param keeper: manages this node's transfer process.
+    :param host: the data channel host if it differs from this member's address, else ''.
+    :param member: looks up a member by ID.
     """
 
     def __init__(
@@ -153,10 +154,10 @@ class ImageAnswers:
     async def answer(
         self, number: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        """What a member is answered that wants an image."""
+        """Yield the response to a peer's image request."""
         first, member = await anext(frames, None), self._member(number)
         if first is None:
-            return  # it has gone away
+            return  # the peer disconnected
         if member is None:
             raise BlixardError(Code.PERMISSION_DENIED, "only members are given images")
         try:
@@ -169,13 +170,13 @@ class ImageAnswers:
             port, ticket = await self._keeper.admit(peer, wanted.sha256)
             yield _encode(_Offered(self._host, port, ticket))
             return
-        ours, theirs = _pair()
-        with ours:
-            with theirs:
-                await self._keeper.serve(member.name, wanted.sha256, wanted.carrier, theirs)
-            inward = spawn(_write_all(frames, ours), name="image line", on_failure=_ended)
+        daemon_end, mover_end = _pair()
+        with daemon_end:
+            with mover_end:
+                await self._keeper.serve(member.name, wanted.sha256, wanted.carrier, mover_end)
+            inward = spawn(_write_all(frames, daemon_end), name="image line", on_failure=_ended)
             try:
-                while piece := await _read(ours):
+                while piece := await _read(daemon_end):
                     yield piece
             finally:
                 inward.cancel()
@@ -183,17 +184,17 @@ class ImageAnswers:
 
 
 def shares_none(number: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """What members are answered where sharing is switched off. :raises BlixardError:"""
+    """Refuse a peer's image request because sharing is disabled. :raises BlixardError:"""
     raise BlixardError(
         Code.FAILED_PRECONDITION, "it shares no images: p2p.enable_image_sharing is false there"
     )
 
 
 async def _carry(line: Line, ours: socket.socket) -> None:
-    """Send on between a line and this node's mover, until either has ended."""
+    """Relay bytes between a peer stream and the local transfer process until either closes."""
 
     async def frames() -> AsyncIterator[bytes]:
-        with suppress(BlixardError):  # it has ended, as the mover will see
+        with suppress(BlixardError):  # the stream closed; the mover will see EOF
             while True:
                 yield await line.read()
 
@@ -203,7 +204,7 @@ async def _carry(line: Line, ours: socket.socket) -> None:
             with suppress(BlixardError):
                 while piece := await _read(ours):
                     await line.write(piece)
-                # What the mover said last is to arrive: then the other side ends the line.
+                # Let the mover's last bytes arrive; the peer then closes the stream.
                 await asyncio.wait([inward], timeout=GOODBYE_SECONDS)
         finally:
             line.close()
@@ -213,7 +214,7 @@ async def _carry(line: Line, ours: socket.socket) -> None:
 
 async def _write_all(frames: AsyncIterator[bytes], ours: socket.socket) -> None:
     loop = asyncio.get_running_loop()
-    with suppress(ConnectionError):  # the mover has ended the link
+    with suppress(ConnectionError):  # the mover closed the connection
         async for frame in frames:
             await loop.sock_sendall(ours, frame)
     with suppress(OSError):
@@ -221,7 +222,7 @@ async def _write_all(frames: AsyncIterator[bytes], ours: socket.socket) -> None:
 
 
 async def _read(ours: socket.socket) -> bytes:
-    """The next bytes of this node's mover; none at the end."""
+    """Read the next bytes from the local transfer process; return b'' at EOF."""
     try:
         return await asyncio.get_running_loop().sock_recv(ours, PIECE_BYTES)
     except ConnectionError:
@@ -229,9 +230,9 @@ async def _read(ours: socket.socket) -> bytes:
 
 
 def _pair() -> tuple[socket.socket, socket.socket]:
-    ours, theirs = socket.socketpair()
-    ours.setblocking(False)
-    return ours, theirs
+    daemon_end, mover_end = socket.socketpair()
+    daemon_end.setblocking(False)
+    return daemon_end, mover_end
 
 
 def _silent(peer: str) -> BlixardError:

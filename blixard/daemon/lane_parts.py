@@ -1,4 +1,4 @@
-"""What the daemon gives to a process that serves lanes: who is who, and where."""
+"""Provides identities, credentials and addresses to the processes that run data channels."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from blixard.security.pki import NodeCredentials
 
 
 def peer_of(cluster_id: str, member: MemberRecord) -> Peer:
-    """Who is to be at the other end of a lane."""
+    """Return the identity expected at the other end of a data channel."""
     who = NodeIdentity(cluster_id=cluster_id, name=member.name, number=member.id)
     return Peer(name=who.name, uri=who.uri, host=who.host)
 
 
 def credentials_of(held: NodeCredentials) -> Credentials:
-    """This node's own, for its lanes."""
+    """Return this node's credentials for data channels."""
     return Credentials(chain=held.chain_pem, key=held.key_pem, ca=held.ca_cert_pem)
 
 
 def listen(address: str) -> socket.socket:
-    """Listen for lanes. :raises OSError: when the address cannot be had."""
+    """Listen for data channels. :raises OSError: if the address cannot be bound."""
     host, port = parse_bind_address(address)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     return socket.create_server(
@@ -34,19 +34,19 @@ def listen(address: str) -> socket.socket:
 
 
 def told_host(address: str) -> str:
-    """The host to tell others of that one listens on; '' for a member's own address."""
+    """Return the host to advertise for a bind address; '' means the member's own address."""
     host, _ = parse_bind_address(address)
     return "" if is_unspecified(host) else host
 
 
 async def host_of(told: str, member: MemberRecord) -> str:
-    """The IP address of what a member told by `told_host`, for processes that look no names up.
+    """Resolve a host that a member advertised (`told_host`), for processes that do not use DNS.
 
-    :raises BlixardError: UNAVAILABLE where it has none.
+    :raises BlixardError: UNAVAILABLE if the host cannot be resolved.
     """
     host = told or member.address.rpartition(":")[0].strip("[]")
     try:
         found = await asyncio.get_running_loop().getaddrinfo(host, 0, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError) as error:  # the second for what can be no name
+    except (OSError, UnicodeError) as error:  # UnicodeError: not a valid host name
         raise BlixardError(Code.UNAVAILABLE, f"{host} has no address: {error}") from error
     return str(found[0][4][0])

@@ -1,4 +1,4 @@
-"""The listeners of one daemon: HTTP and gRPC, each on a Unix socket and on TLS, and QUIC."""
+"""Runs the daemon's listeners: HTTP and gRPC, each on a Unix socket and on TLS, and QUIC."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ _log = structlog.get_logger(__name__)
 
 
 class Listeners:
-    """Opens and closes all listeners. `addresses` says where they listen.
+    """Opens and closes all listeners. `addresses` holds their bound addresses.
 
-    The Unix sockets come first: they need nothing but the settings. HTTP is always there;
-    `transport.mode` says which of the others are.
+    The Unix sockets open first because they need only the settings. HTTP is always enabled;
+    `transport.mode` selects the other listeners.
 
-    :param admission: makes what decides on the members who call over QUIC.
-    :param answer: gives the other end of their lines for Raft.
+    :param admission: creates the authenticator for members that call over QUIC.
+    :param answer: returns the handler for their Raft streams.
     """
 
     def __init__(
@@ -65,7 +65,7 @@ class Listeners:
         self.addresses: dict[str, str] = {}
 
     async def open_local(self) -> None:
-        """Listen on the Unix sockets. :raises BlixardError: FAILED_PRECONDITION naming one."""
+        """Listen on the Unix sockets. :raises BlixardError: FAILED_PRECONDITION with the path."""
         http, grpc = self._settings.transport.http, self._settings.transport.grpc
         group = self._group()
         await self._http.listen_unix(http.unix_socket, group=group)
@@ -92,11 +92,11 @@ class Listeners:
 
     @property
     def address(self) -> str:
-        """Where other hosts reach this node's API."""
+        """The address at which other hosts reach this node's API."""
         return self.addresses.get("grpc") or self.addresses["quic"]
 
     def adopt(self, credentials: NodeCredentials) -> None:
-        """Show another certificate on connections from now on; those that are open go on."""
+        """Present a new certificate on new connections. Open connections are not affected."""
         if self._context is not None:
             self._context.load_cert_chain(credentials.node_file)
         self._grpc.present(credentials.chain_pem, credentials.key_pem)
@@ -104,7 +104,7 @@ class Listeners:
             self._quic.adopt(credentials)
 
     def forget(self, member: int) -> None:
-        """A member was removed: end what it has under way here."""
+        """Close the QUIC connections of a member that was removed."""
         if self._quic is not None:
             self._quic.forget(member)
 
@@ -121,8 +121,8 @@ class Listeners:
 
     async def close(self) -> None:
         """Stop accepting and let running calls finish for a few seconds."""
-        open_ones = (self._http, self._grpc, self._quic)
-        await asyncio.gather(*(one.close() for one in open_ones if one is not None))
+        listeners = (self._http, self._grpc, self._quic)
+        await asyncio.gather(*(listener.close() for listener in listeners if listener is not None))
 
 
 def _quic_listener(
@@ -133,7 +133,7 @@ def _quic_listener(
     observer: Observer,
     limits: Limits,
 ) -> QuicListener:
-    from blixard.daemon.quic import QuicListener  # noqa: PLC0415 - a tenth of a start
+    from blixard.daemon.quic import QuicListener  # noqa: PLC0415 - saves 10% of startup time
 
     return QuicListener(
         settings,
@@ -146,7 +146,7 @@ def _quic_listener(
 
 
 def _split(address: str) -> tuple[str, int]:
-    """(host, port) of a checked ``HOST:PORT`` or ``[IPV6]:PORT``."""
+    """Split a validated ``HOST:PORT`` or ``[IPV6]:PORT`` into host and port."""
     name, _, port = address.rpartition(":")
     return name.strip("[]"), int(port)
 
@@ -167,7 +167,7 @@ def _observer(metrics: Metrics, dispatcher: Dispatcher) -> Observer:
 
 
 def require_programs() -> None:
-    """:raises BlixardError: FAILED_PRECONDITION where qemu-img or what confines it is missing."""
+    """Raise BlixardError (FAILED_PRECONDITION) if qemu-img or its sandbox tools are missing."""
     needed = {"qemu-img": "qemu-utils"} | dict.fromkeys(CONFINERS, "util-linux")
     for program, package in needed.items():
         if shutil.which(program) is None:

@@ -1,4 +1,4 @@
-"""blixardd: the daemon's command line, its signals and its exit codes."""
+"""Implements the blixardd command line, signal handling and exit codes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 EXIT_FAILED = 1
 START_ANEW = -1
 READY_LATE_SECONDS = 10.0
-"""Whoever starts the unit and goes on finds a node that serves, unless that takes longer."""
+"""Maximum delay before READY. After a faster start, the started unit is already serving."""
 EXIT_CONFIG = 78  # EX_CONFIG of sysexits(3): systemd units can refuse to restart on it
 
 
@@ -43,29 +43,29 @@ def main() -> None:
     if arguments.check:
         if isinstance(sys.stdout, io.TextIOWrapper):  # a warning may quote any character
             sys.stdout.reconfigure(errors="backslashreplace")
-        print("the configuration is good", *loaded.warnings, sep="\n")  # noqa: T201 - asked for
+        print("the configuration is good", *loaded.warnings, sep="\n")  # noqa: T201 - CLI output
         return
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)
     if arguments.recover or arguments.restore:
-        from blixard.daemon.begin_anew import begin_anew  # noqa: PLC0415 - once in a lifetime
+        from blixard.daemon.begin_anew import begin_anew  # noqa: PLC0415 - rarely needed
 
         sys.exit(begin_anew(loaded.settings, arguments.restore, yes=arguments.yes))
     with asyncio.Runner(loop_factory=_event_loop(loaded.settings.node.event_loop)) as runner:
         code = runner.run(_run(loaded))
     if code == START_ANEW:
-        # The same process: the service manager sees no end.
-        os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - what was started, again
+        # Keep the same process, so that the service manager sees no exit.
+        os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - re-executes the same command
     sys.exit(code)
 
 
 def _event_loop(name: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """What makes the event loop of that name; None for asyncio's own."""
+    """Return the factory for the named event loop, or None for asyncio's default loop."""
     if name == "asyncio":
         return None
     try:
-        import uvloop  # noqa: PLC0415 - an extra
+        import uvloop  # noqa: PLC0415 - optional dependency
     except ImportError:
-        print(  # noqa: T201 - as every other bad setting
+        print(  # noqa: T201 - reported like any other bad setting
             "blixardd: node.event_loop: uvloop is not installed: pip install uvloop",
             file=sys.stderr,
         )
@@ -74,7 +74,7 @@ def _event_loop(name: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
 
 
 def parser() -> argparse.ArgumentParser:
-    """The daemon's options."""
+    """Return the parser for the daemon's options."""
     parser = argparse.ArgumentParser(
         prog="blixardd",
         description="Run one node of a Blixard cluster.",
@@ -133,10 +133,10 @@ def _load(arguments: argparse.Namespace) -> Loaded:
 
 
 async def _say_ready_late(daemon: Daemon) -> None:
-    """Tell the service manager that the daemon runs, although it waits for something else.
+    """Report READY to the service manager although startup is still waiting.
 
-    libvirt or the other members may take hours. A manager that is not told ends the daemon, and
-    starts one that has to wait anew.
+    libvirt or the other members may take hours to appear. Without READY the manager would kill the
+    daemon and start another that has to wait again.
     """
     await daemon.listening.wait()
     await asyncio.sleep(READY_LATE_SECONDS)
@@ -144,18 +144,18 @@ async def _say_ready_late(daemon: Daemon) -> None:
 
 
 async def _run(loaded: Loaded) -> int:
-    # Before the imports below, which take longer than the rest of the start.
+    # Install the handlers before the imports below, which take most of the startup time.
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
 
-    gc.disable()  # imports make much and leave no garbage
+    gc.disable()  # imports allocate many objects but leave no garbage
     import structlog  # noqa: PLC0415 - after the configuration, which decides how it logs
 
     from blixard.daemon.wiring import Daemon  # noqa: PLC0415 - --help and --version stay quick
 
-    gc.freeze()  # nor does any later search have to look at them
+    gc.freeze()  # later collections need not scan those objects either
     gc.enable()
     log = structlog.get_logger("blixard.daemon")
     for warning in loaded.warnings:

@@ -1,4 +1,4 @@
-"""Where other members reach this host, and when that changes while the daemon runs."""
+"""Determines this host's peer address and detects changes while the daemon runs."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from blixard.config.forms import is_unspecified, parse_bind_address
 from blixard.config.settings import Cluster
 from blixard.daemon import host
 
-_ANYWHERE = "192.0.2.1"  # of an example network (RFC 5737): the default route leads there
+_ANYWHERE = "192.0.2.1"  # in an example network (RFC 5737), so the default route applies
 LOOK_SECONDS = 5.0
 
 
 def member_address(settings: Cluster, there: str = _ANYWHERE) -> str:
-    """As the settings say; else the address from which this host reaches another one.
+    """Return the configured peer address, or else the source address used to reach `there`.
 
     :param there: a member's name or address.
     """
@@ -28,7 +28,8 @@ def member_address(settings: Cluster, there: str = _ANYWHERE) -> str:
     if is_unspecified(own):
         try:
             own = host.address_towards(there)
-        except OSError:  # no way there, and a name may mean nothing to others, or themselves
+        # No route; prefer an address, as peers may resolve the host name wrongly or not at all.
+        except OSError:
             own = host.lan_address() or socket.gethostname()
     return _shown(own, port)
 
@@ -36,11 +37,12 @@ def member_address(settings: Cluster, there: str = _ANYWHERE) -> str:
 async def moves(
     settings: Cluster, address: str, there: Callable[[], str | None]
 ) -> AsyncIterator[str]:
-    """Each new address of this host, where it is the host's and not the settings' affair.
+    """Yield each new address of this host, unless the settings fix the address.
 
-    While there is no way to the others, the host has not moved.
+    Losing the route to the other members does not count as a change.
 
-    :param address: the one so far. :param there: a member's name or address, if there is any.
+    :param address: the current address.
+    :param there: returns a member's name or address, if there is another member.
     """
     bound, port = parse_bind_address(settings.bind_address)
     if settings.advertise_address or not is_unspecified(bound):

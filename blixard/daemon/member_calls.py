@@ -1,4 +1,4 @@
-"""This node's calls to the other members, over the transports that its settings start."""
+"""Makes this node's calls to other members over the configured transports."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ if TYPE_CHECKING:
 
 
 class MemberCalls:
-    """`peers` is for services.routing.Router, `lines` are for Raft.
+    """Outgoing peer calls: `peers` serves `blixard.services.routing.Router`, `lines` serves Raft.
 
-    :param grpc: members have it in any mode, since Raft needs it to begin.
-    :param address: where others reach this node, ``HOST:PORT``.
-    :param find: where a member is, by its number, ``HOST:PORT``; '' where that is not known.
-    :param name: a member's name, by its number.
+    :param grpc: the gRPC peer transport, present in every mode because Raft needs it to start.
+    :param address: this node's peer address, ``HOST:PORT``.
+    :param find: maps a member ID to ``HOST:PORT``, or to '' if unknown.
+    :param name: maps a member ID to the member's name.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class MemberCalls:
         rules = rules_of(settings)
         wires: dict[TransportKind, Wire] = {TransportKind.GRPC: grpc.forwarder}
         if settings.serves_quic:
-            from blixard.transport.quic.members import QuicMembers  # noqa: PLC0415 - a tenth of a start
+            from blixard.transport.quic.members import QuicMembers  # noqa: PLC0415 - slow import
 
             self._quic = wires[TransportKind.IROH] = QuicMembers(
                 me, credentials, incarnation=incarnation, address=address, find=find
@@ -73,12 +73,12 @@ class MemberCalls:
             self.lines = self._raft = RaftLines(rules, both, self.peers.to)
 
     async def measure(self) -> None:
-        """What Raft's choice of a transport needs beside, until cancelled."""
+        """Run the measurements by which Raft's transport is chosen, until cancelled."""
         if self._raft is not None:
             await self._raft.measure()
 
     def status(self) -> TransportStatusReply:
-        """How they fare."""
+        """Return the transport settings, link health and usage."""
         rules = self.peers.rules
         return TransportStatusReply(
             name=self._me.name,
@@ -91,7 +91,7 @@ class MemberCalls:
         )
 
     def image_lines(self) -> tuple[tuple[Carrier, Lines], ...]:
-        """What carries images where no lane can be opened, the transport to be preferred first."""
+        """Return the fallback transports for images without a data channel, preferred first."""
         over: dict[TransportKind, tuple[Carrier, Lines]] = {
             TransportKind.GRPC: (Carrier.GRPC, self._grpc_lines)
         }
@@ -101,17 +101,17 @@ class MemberCalls:
         return tuple(over[kind] for kind in preferred)
 
     def present(self, credentials: NodeCredentials) -> None:
-        """Prove with this certificate who this node is, from now on."""
+        """Authenticate with this certificate from now on."""
         if self._quic is not None:
             self._quic.present(credentials)
 
     def moved(self, address: str) -> None:
-        """Others reach this node there from now on."""
+        """Advertise a new peer address for this node."""
         if self._quic is not None:
             self._quic.moved(address)
 
     async def forget(self, member: int) -> None:
-        """A member was removed: end this node's calls there."""
+        """End this node's calls to a member that was removed."""
         if self._raft is not None:
             self._raft.forget(member)
         await self.peers.forget(member)
@@ -119,14 +119,14 @@ class MemberCalls:
             self._quic.forget(member)
 
     async def close(self) -> None:
-        """End all calls but those over gRPC."""
+        """End all calls except those over gRPC."""
         await self.peers.close()
         if self._quic is not None:
             await self._quic.close()
 
 
 def rules_of(settings: Transport) -> Rules:
-    """The strategy that the settings ask for."""
+    """Return the configured transport selection rules."""
     strategy = settings.strategy
     return Rules(
         mode=TransportMode(settings.mode),
@@ -139,7 +139,7 @@ def rules_of(settings: Transport) -> Rules:
 def uses(
     figures: Mapping[tuple[str, str], Mapping[str, float]],
 ) -> tuple[TransportUse, ...]:
-    """What each transport has carried, from the metrics."""
+    """Return the usage of each transport, computed from the metrics."""
     found = []
     for (transport, group), figure in sorted(figures.items()):
         timed = figure.get("answer_seconds_count", 0.0)

@@ -1,4 +1,4 @@
-"""A member that does not have the CA's key has its certificate renewed by one that has it."""
+"""Renews the certificate of a node that lacks the CA key by calling a voter."""
 
 from __future__ import annotations
 
@@ -18,17 +18,18 @@ from blixard.security.peer_id import ensure_peer_key
 from blixard.security.pki import NodeCredentials
 
 Ask = Callable[[RenewCertificateRequest], Awaitable[RenewCertificateReply]]
-"""Calls ClusterService/RenewCertificate of a voter, over the members' listener: who asks is proved
-by the certificate that is still good."""
+"""Calls ClusterService/RenewCertificate on a voter's peer listener. The caller authenticates with
+its current, still valid certificate.
+"""
 
 
 async def renewed(
     directory: Path, *, identity: NodeIdentity, names: Sequence[str], ask: Ask
 ) -> NodeCredentials:
-    """A new key and certificate, and for a new voter the CA's key. Only then the old one goes.
+    """Obtain a new key and certificate, and the CA key for a new voter; then replace the old.
 
-    :param directory: the node's certificates.
-    :raises BlixardError: what the voter said, or as `pki.take`.
+    :param directory: the node's certificate directory.
+    :raises BlixardError: the voter's error, or as `pki.take`.
     """
     key, peer_key = new_key(), await in_thread(partial(ensure_peer_key, directory))
     request = new_request(key, name=identity.name, names=names, peer_key=peer_key)

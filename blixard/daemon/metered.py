@@ -1,4 +1,4 @@
-"""The consensus port with its proposals counted and timed."""
+"""Wraps the consensus port to count and time proposals."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.observability.metrics import Metrics
 
 
 class MeteredConsensus:
-    """Hands every call on to `engine`; see `blixard.consensus.ports.Consensus`."""
+    """Delegates every call to `engine`; see `blixard.consensus.ports.Consensus`."""
 
     def __init__(self, engine: Consensus, metrics: Metrics) -> None:
         self._engine = engine
@@ -28,7 +28,7 @@ class MeteredConsensus:
         await self._engine.stop()
 
     async def propose(self, payload: bytes) -> object:
-        """See the port. Counted by the code of what came of it."""
+        """See the port. Proposals are counted by result code."""
         started = time.perf_counter()
         try:
             result = await self._engine.propose(payload)

@@ -1,4 +1,4 @@
-"""The tunnels of this node's migrations: who is at the other end, and where each stream ends."""
+"""Sets up this node's migration tunnels: the peer's identity and each stream's endpoint."""
 
 from __future__ import annotations
 
@@ -20,15 +20,16 @@ from blixard.vm.libvirt.daemon_socket import socket_of
 from blixard.vm.migrating import Sockets
 
 SILENT_SECONDS = 6.0
-"""A peer that says nothing for so long is taken for gone. libvirt itself would wait for half a
-minute and longer, in which a guest may stand still."""
+"""A peer that is silent for this long is considered down. libvirt would wait 30 seconds or more,
+during which the guest may be paused.
+"""
 
 
 class MigrationTunnels:
-    """Implements vm.tunnels.Tunnels, by a process that is started when it is first needed.
+    """Implements `blixard.vm.tunnels.Tunnels` with a process that starts on first use.
 
-    :param member: a member by its name; None where there is none.
-    :param on_failure: hears of a defect.
+    :param member: looks up a member by name; returns None if unknown.
+    :param on_failure: called on an unexpected exception.
     """
 
     def __init__(
@@ -63,9 +64,9 @@ class MigrationTunnels:
         return await self.admit_to(peer, operation, reach)
 
     async def admit_to(self, peer: str, operation: str, reach: Reach) -> TunnelOffer:
-        """As `admit`, for streams that end wherever `reach` connects to."""
-        who = peer_of(self._me.cluster_id, self._found(peer))
-        port, ticket = await self.carrier.admit(who, operation, reach)
+        """Like `admit`, but `reach` connects each stream to its endpoint."""
+        identity = peer_of(self._me.cluster_id, self._found(peer))
+        port, ticket = await self.carrier.admit(identity, operation, reach)
         return TunnelOffer(
             node=self._me.name,
             operation=operation,
@@ -97,23 +98,23 @@ class MigrationTunnels:
             tunnel_sockets.remove(sockets)
             raise
         finally:
-            for one in listening:
-                one.close()
+            for listener in listening:
+                listener.close()
 
     async def open_one(self, offer: TunnelOffer, connected: socket.socket) -> TunnelEnd:
-        """As `open`, for one connection that is there already. The caller closes its own socket."""
+        """Like `open`, for a single existing connection. The caller closes its own socket."""
         offer.check()
         member = self._found(offer.node)
-        who, host = peer_of(self._me.cluster_id, member), await host_of(offer.host, member)
-        return await self.carrier.open(who, host, offer, [connected], on_end=lambda: None)
+        identity, host = peer_of(self._me.cluster_id, member), await host_of(offer.host, member)
+        return await self.carrier.open(identity, host, offer, [connected], on_end=lambda: None)
 
     async def adopt(self, credentials: NodeCredentials) -> None:
-        """Show another certificate on new lanes."""
+        """Present a new certificate on new data channels."""
         self._credentials = credentials_of(credentials)
         await self.carrier.keeper.tell(m.Present(credentials=self._credentials))
 
     async def forget(self, number: int) -> None:
-        """A member was removed: end its tunnels."""
+        """Close the tunnels to a member that was removed."""
         if name := self._names.pop(number, ""):
             await self.carrier.keeper.tell(m.Forget(peer=name))
 

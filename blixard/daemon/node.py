@@ -1,4 +1,4 @@
-"""One node without its listeners: the state, the images, the VMs, and the way a call takes."""
+"""Assembles a node without its listeners: state, images, VM loops and request pipeline."""
 
 from __future__ import annotations
 
@@ -88,34 +88,34 @@ STOPPING = "stopping"
 
 
 def end_on_defect(error: BaseException) -> None:
-    """A defect in a background part: end, so that the service manager starts anew.
+    """Exit after an unexpected exception in a background task, so that the unit restarts.
 
-    Guests are not touched; a daemon that goes on without the part would be wrong in silence.
+    Guests are not affected. A daemon that continued without the task would fail silently.
     """
     _log.critical("a background part failed on a defect", exc_info=error)
     exit_process(f"a background part failed: {error!r}")
 
 
 async def _look_back(address: str, sha256: str) -> str:
-    from blixard.daemon.joining.ways import why_not_reached  # noqa: PLC0415 - once for each host
+    from blixard.daemon.joining.ways import why_not_reached  # noqa: PLC0415 - rarely needed
 
     return await why_not_reached(address, sha256)
 
 
 class Node:
-    """The parts of one node, joined. `recover`, `pipeline`, `run`, in this order.
+    """The components of a node. Call `recover`, `pipeline` and `run`, in this order.
 
-    `reason` says why the node does not serve yet, or is empty; /ready and the service manager
-    show it.
-    `image_mover` is set before `pipeline` where this node gets images from others; `tunnels`, which
-    carry the guests that move, `ask`, which has
-    other nodes answer, and `locate`, as services.core.Core has it, where there are any.
+    `reason` is why the node does not serve yet, or ''; /ready and the service manager show it.
+
+    If the node has peers, set these attributes before calling `pipeline`: `image_mover` (fetches
+    images from peers), `tunnels` (carries migrations), `ask` (calls another node) and `locate` (see
+    `blixard.services.core.Core`).
 
     :param now_ms: Unix time in milliseconds.
-    :param on_failure: hears of a defect in a background part.
-    :param moves: has the node change its cluster; None: it cannot.
-    :param network: the way to other members; None: there are none.
-    :param membership: the members of the log; None: as the engine has them.
+    :param on_failure: called on an unexpected exception in a background task.
+    :param moves: joins or leaves a cluster; None if the node cannot.
+    :param network: the peer network; None if there are no peers.
+    :param membership: the log's membership; None to use the engine's.
     """
 
     def __init__(
@@ -180,12 +180,12 @@ class Node:
 
     @property
     def state(self) -> ClusterState:
-        """The newest applied state."""
+        """The latest applied state."""
         return self._machine.state
 
     @property
     def identity(self) -> NodeIdentity:
-        """Who this node is, once `recover` is done."""
+        """This node's identity, available after `recover`."""
         log = self.engine.identity
         return NodeIdentity(
             cluster_id=log.cluster_id, name=self.settings.node.name, number=log.node_id
@@ -193,7 +193,7 @@ class Node:
 
     @property
     def reason(self) -> str:
-        """Why the node does not serve, or ''."""
+        """The reason why the node does not serve, or ''."""
         return self._reason
 
     @reason.setter
@@ -202,7 +202,7 @@ class Node:
         notify(f"STATUS={reason or 'serving'}")
 
     def wait_for(self, reason: str) -> None:
-        """Say what the start waits for."""
+        """Report what startup is waiting for."""
         self.reason = reason
 
     def _name_of(self, number: int) -> str:
@@ -210,10 +210,10 @@ class Node:
         return self.settings.node.name if member is None else member.name
 
     async def recover(self, connect: Callable[[], Awaitable[None]] = nobody) -> None:
-        """Bring back the state; a node without one makes a new cluster, or has just joined one.
+        """Recover the state. A node without state bootstraps a cluster or has just joined one.
 
-        :param connect: lets other members in, once it is known whose log it is.
-        :raises BlixardError: what stands in the way, in words for the operator.
+        :param connect: opens the listeners to other members once the log's identity is known.
+        :raises BlixardError: with a message for the operator.
         """
         self.reason = "recovering the state"
         await in_thread(partial(open_trail, self._audit))
@@ -228,13 +228,13 @@ class Node:
         certificates: Certificates | None = None,
         transports: Callable[[], TransportStatusReply] = no_others,
     ) -> Pipeline:
-        """Open the image store, remove what a crash left in it, and make the dispatcher.
+        """Open the image store, remove crash leftovers from it, and build the request pipeline.
 
-        :param certificates: the node's own; None: it has none.
-        :param transports: as Core has it.
-        :raises BlixardError: among others where the key of the state's secrets is missing.
+        :param certificates: the node's certificates; None if it has none.
+        :param transports: passed to `Core`.
+        :raises BlixardError: for example if the key for the state's secrets is missing.
         """
-        needed = await in_thread(self.state.secret_keys)  # looks at all VMs
+        needed = await in_thread(self.state.secret_keys)  # scans all VMs
         self._secrets = await in_thread(partial(open_box, self._data / "pki", needed=needed))
         await seal_old_secrets(
             self.state.vms_on(self.settings.node.name),
@@ -259,16 +259,16 @@ class Node:
         return pipeline
 
     async def run(self, backend: Backend, address: str, *, member_address: str = "") -> None:
-        """Work on the VMs and for the cluster from now on.
+        """Register the node and start the VM and cluster loops.
 
-        :param backend: open; closed by `close`.
-        :param address: where clients reach this node's gRPC listener.
-        :param member_address: where other members reach this one; empty: there are none.
+        :param backend: an open backend, which `close` closes.
+        :param address: the address of this node's gRPC listener for clients.
+        :param member_address: this node's peer address; '' if there are no peers.
         """
         self._guests.backend = backend
         record = await describe(self.settings, backend, address)
         await self._presence.describe(record)
-        self._update_gauges()  # moves are counted that end from now on
+        self._update_gauges()  # count only migrations that end from now on
         ports = self._ports(backend)
         work = self._guests.work = VmWork(
             self.settings,
@@ -311,11 +311,12 @@ class Node:
         self.reason = ""
 
     def take_part(self, member_address: str) -> None:
-        """Do what a member does for the cluster, from when `pipeline` is there; once is enough.
+        """Start the cluster loops. Idempotent; may be called once `pipeline` has returned.
 
-        It may lead while it has no hypervisor: the others must not wait for that.
+        The node can become leader before its hypervisor is up, and the cluster must not wait for
+        that.
 
-        :param member_address: as `run` has it.
+        :param member_address: as in `run`.
         """
         if self._part is None:
             ports = self._member_ports(self._membership, member_address)
@@ -325,19 +326,19 @@ class Node:
             self._part.start()
 
     def moved(self, address: str) -> None:
-        """Other members reach this one there from now on."""
+        """Record this node's new peer address."""
         if self._part is not None:
             self._part.members.moved(address)
 
     def met_stray(self) -> None:
-        """A member is elsewhere than where the table has it: see `strays`."""
+        """Wake the member loop because a member was seen at a new address; see `strays`."""
         if self._part is not None:
             self._part.members.look()
 
     async def _admitted(self) -> None:
-        """Wait until who founds a cluster is its first member: hosts can join then.
+        """Wait until the bootstrapping node is in the members table, so that hosts can join.
 
-        Not for ever: a node whose disk is full still has something to say.
+        The wait is limited because a node with a full disk must still serve requests.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(ADMISSION_SECONDS):
@@ -346,7 +347,8 @@ class Node:
                         return
 
     async def close(self) -> None:
-        """Finish what is under way and keep the guests; one part's failure spares the others."""
+        """Stop all components, even if one fails. Work in progress finishes; guests keep
+        running."""
         self.reason = STOPPING
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._audit_writer.close)
@@ -365,7 +367,7 @@ class Node:
             await asyncio.wait({task})
 
     def _user_data(self, record: VmRecord) -> str:
-        """A VM's user-data in the clear. :raises BlixardError: FAILED_PRECONDITION."""
+        """Return a VM's decrypted user-data. :raises BlixardError: FAILED_PRECONDITION."""
         assert self._secrets is not None, "pipeline() comes before run()"
         sealed = record.sealed_user_data
         if sealed is msgspec.UNSET:

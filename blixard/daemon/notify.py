@@ -1,4 +1,4 @@
-"""Telling systemd how far the daemon is (sd_notify(3)); silent where nobody listens."""
+"""Reports the daemon's status to systemd (sd_notify(3)); does nothing without systemd."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from contextlib import suppress
 
 READY = "READY=1"
 READY_SECONDS = 5.0
-"""How long a busy service manager is waited for that is to hear of READY."""
+"""Timeout for sending READY to a busy service manager."""
 
 
 def notify(*lines: str) -> None:
     """Send ``READY=1``, ``STOPPING=1`` or ``STATUS=...`` to the service manager, if any.
 
-    Only READY is worth waiting for, since the manager ends a daemon that never says it.
+    Only READY may block, because the manager kills a daemon that never sends it.
     """
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:

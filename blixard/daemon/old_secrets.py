@@ -1,6 +1,6 @@
-"""Logs of 0.1.0 hold user-data in the clear: it is replaced, and a snapshot made without it.
+"""Encrypts the plaintext user-data in logs of version 0.1.0, then takes a snapshot.
 
-Segments of the log keep it until later snapshots have replaced them.
+Log segments still contain the plaintext until later snapshots have replaced them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ async def seal_old_secrets(
     propose: Callable[[c.Body], Awaitable[Outcome]],
     snapshot: Callable[[], Awaitable[None]],
 ) -> None:
-    """Seal what of these VMs, the node's own, is in the clear."""
+    """Encrypt any plaintext user-data of `vms`, which are this node's VMs."""
     clear = [vm for vm in vms if vm.spec.user_data]
     for vm in clear:
         sealed = secrets.seal(vm.spec.user_data, user_data_of(vm.uuid))

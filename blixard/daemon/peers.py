@@ -1,4 +1,4 @@
-"""This node's connections with the other members, from when it knows who it is."""
+"""Manages this node's connections to the other members, once its identity is known."""
 
 from __future__ import annotations
 
@@ -49,17 +49,17 @@ from blixard.transport.lines import Answer
 _log = structlog.get_logger(__name__)
 
 _RENEW = method("ClusterService", "RenewCertificate")
-_OF_REQUEST = {one.request: one for one in METHODS}
+_OF_REQUEST = {rpc.request: rpc for rpc in METHODS}
 ASK_SECONDS = 5.0
-"""How long another node is waited for that is asked about itself."""
+"""Timeout for a call that asks another node about itself."""
 GREET_SECONDS = 5.0
-"""How often a member that no leader is known to reach goes to the others."""
+"""Interval at which a non-voter, or a voter without a leader, contacts the other members."""
 ISSUE_SECONDS = 20.0
-"""How long one voter is waited for: another one may answer."""
+"""Timeout for one voter to issue a certificate before the next voter is tried."""
 
 
 class Switch:
-    """`Network` of a node that learns from its log who it is: alone until `on` is set."""
+    """A `Network` that has no peers until `on` is set, after the log has provided the identity."""
 
     def __init__(self) -> None:
         self.on: Network = Alone()
@@ -86,14 +86,14 @@ class Switch:
 
 
 class MemberListener:
-    """Lets members in and finds them. `address` is where they reach this node, once it listens.
+    """Accepts and locates peers. `address` is this node's peer address once it listens.
 
-    `on_removal`: told the number of each member that is removed. `on_move`: told `address` when it
-    is another one.
+    The `on_removal` callbacks receive the ID of each removed member. The `on_move` callbacks
+    receive the new `address` when it changes.
     """
 
-    # Both are read once, in `open`. The engine refuses to name them after it has stopped, and this
-    # listener outlives the engine: a leader needs its connections to hand leadership over.
+    # Both are read once, in `open`. The engine does not provide them after it has stopped, and this
+    # listener outlives the engine: a leader needs its connections to transfer leadership.
     _identity: NodeIdentity
     _incarnation: int
 
@@ -112,9 +112,9 @@ class MemberListener:
         self.on_move: list[Callable[[str], None]] = []
 
     async def open(self, credentials: NodeCredentials) -> None:
-        """Begin, when the engine has started.
+        """Start listening. The engine must have started.
 
-        :raises BlixardError: FAILED_PRECONDITION where the address cannot be had.
+        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         members = await in_thread(lambda: first_members(Path(self._settings.node.data_dir)))
         self._first = {member.id: member.address for member in members}
@@ -162,7 +162,7 @@ class MemberListener:
         self._wire.serve_standbys(ways.answer)
         self._begin(self._follow(self._wire, self._calls), "removed members")
         self._begin(self._follow_moves(self._wire, self._calls), "this host's address")
-        if not self._node.engine.identity.agent:  # an agent goes to members by itself
+        if not self._node.engine.identity.agent:  # an agent contacts the members anyway
             self._begin(self._be_found(self._wire), "greetings")
         self._begin(self._calls.measure(), "transports")
 
@@ -182,7 +182,7 @@ class MemberListener:
         wire.serve_images(self._images.answer)
 
     def route(self, pipeline: Pipeline) -> Router:
-        """Have calls carried out where they belong, and carry out those that members send."""
+        """Return a router that forwards calls to the right node, and serve forwarded calls."""
         assert self._wire is not None, "open() comes before route()"
         assert self._calls is not None
         router = Router(
@@ -199,9 +199,9 @@ class MemberListener:
         return router
 
     async def renew(self, request: RenewCertificateRequest) -> RenewCertificateReply:
-        """Have one of the voters, which have the CA's key, issue this node's next certificate.
+        """Request this node's next certificate from the voters, which have the CA key.
 
-        :raises BlixardError: FAILED_PRECONDITION with what each of them said.
+        :raises BlixardError: FAILED_PRECONDITION with each voter's error.
         """
         assert self._calls is not None, "open() comes before renew()"
         now = asyncio.get_running_loop().time
@@ -219,11 +219,11 @@ class MemberListener:
             else:
                 assert isinstance(reply, RenewCertificateReply)
                 return reply
-        said = "; ".join(refusals) or "there is no other one"
-        raise BlixardError(Code.FAILED_PRECONDITION, f"no voter issued a certificate: {said}")
+        reasons = "; ".join(refusals) or "there is no other one"
+        raise BlixardError(Code.FAILED_PRECONDITION, f"no voter issued a certificate: {reasons}")
 
     async def ask(self, node: str, request: Value) -> Value:
-        """As services.core.Ask."""
+        """Implement `blixard.services.core.Ask`."""
         assert self._calls is not None, "open() comes before ask()"
         if not (number := self._number_of(node)):
             raise BlixardError(Code.UNAVAILABLE, f"node {node} is no member of the cluster now")
@@ -237,19 +237,19 @@ class MemberListener:
         return await self._calls.peers.unary(number, call)
 
     def locate(self, member: int, address: str) -> None:
-        """Look for a member there from now on."""
+        """Use this address for the member from now on."""
         assert self._wire is not None, "open() comes before locate()"
         _log.info("was told where a member is", member=self._name_of(member), address=address)
         self._wire.heard(member, address)
 
     @property
     def answer(self) -> Answer:
-        """The other end of Raft's lines that come over another wire."""
+        """The handler for Raft streams that arrive over another transport."""
         assert self._wire is not None, "open() comes before answer"
         return self._wire.answer
 
     def admission(self) -> Admission:
-        """Decides on members who call over another wire than their own one."""
+        """Return the authenticator for members that call over another transport than gRPC."""
         return Admission(
             self._identity,
             incarnation=self._incarnation,
@@ -258,17 +258,17 @@ class MemberListener:
         )
 
     def transports(self) -> TransportStatusReply:
-        """How this node calls the other members."""
+        """Return the status of this node's peer transports."""
         assert self._calls is not None, "open() comes before transports()"
         return self._calls.status()
 
     def votes(self) -> bool:
-        """Whether this node is to be a voter."""
+        """Return whether the members table lists this node as a voter."""
         member = self._node.state.member_of(self._identity.number)
         return member is not None and member.role is MemberRole.VOTER
 
     def adopt(self, credentials: NodeCredentials) -> None:
-        """Use another certificate on connections from now on."""
+        """Use a new certificate on new connections."""
         if self._wire is not None:
             self._wire.present(credentials)
         if self._calls is not None:
@@ -283,7 +283,7 @@ class MemberListener:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        if self._tunnels is not None:  # before what takes longer: a guest may stand still
+        if self._tunnels is not None:  # first, because a migrating guest may be paused
             await self._tunnels.close()
         if self._images is not None:
             await self._images.mover.close()
@@ -318,35 +318,37 @@ class MemberListener:
         return self._first.get(number, "") if member is None else member.address
 
     def _another(self) -> str | None:
-        """The host of another member, if there is any."""
-        known = {one.id: one.address for one in self._node.state.members.values()} or self._first
+        """Return the host of another member, or None."""
+        known = {
+            member.id: member.address for member in self._node.state.members.values()
+        } or self._first
         others = (at for number, at in sorted(known.items()) if number != self._identity.number)
         return next((parse_bind_address(at)[0] for at in others if at), None)
 
     async def _be_found(self, wire: PeerWire) -> None:
-        """Go to the other members while none leads this one, as far as it can tell.
+        """Contact the other members periodically unless this node is a voter with a known leader.
 
-        A learner says nothing unless a leader asks, which may look for it where it was. A voter has
-        to vote, and so goes there by itself, but not at once.
+        A learner only replies to the leader, which may have an outdated address for it. A voter
+        contacts the others when it starts an election, but only after a delay.
         """
         own = self._identity.number
         with suppress(BlixardError):  # the log is closed: this node is stopping
             while True:
                 if not (self._node.engine.standing().leader and self.votes()):
                     members = self._node.state.members.values()
-                    log = [one.id for one in members if one.role is not MemberRole.AGENT]
+                    log = [member.id for member in members if member.role is not MemberRole.AGENT]
                     wire.greet([number for number in log or self._first if number != own])
                 await asyncio.sleep(GREET_SECONDS)
 
     async def _follow_moves(self, wire: PeerWire, calls: MemberCalls) -> None:
-        """Tell the others where this host is, when it gets another address."""
+        """Notify the other members when this host's address changes."""
         async for address in moves(self._settings.cluster, self.address, self._another):
             _log.info("this host has another address", before=self.address, now=address)
             self.address = address
             wire.moved(address)
             calls.moved(address)
-            for told in self.on_move:
-                told(address)
+            for callback in self.on_move:
+                callback(address)
 
     async def _follow(self, wire: PeerWire, calls: MemberCalls) -> None:
         """End the calls of members that are removed."""
@@ -360,6 +362,6 @@ class MemberListener:
                     await self._images.forget(number)
                 if self._tunnels is not None:
                     await self._tunnels.forget(number)
-                for told in self.on_removal:
-                    told(number)
+                for callback in self.on_removal:
+                    callback(number)
             before = after

@@ -1,4 +1,4 @@
-"""A node's place in the cluster's state: how it comes by that, and what it says of itself there."""
+"""Obtains or initializes the cluster state at startup, and registers the node in it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Presence:
-    """`begin` when the log is open, `describe` when the hypervisor is."""
+    """Node registration. Call `begin` after the log opens and `describe` after the hypervisor."""
 
     def __init__(
         self,
@@ -44,11 +44,11 @@ class Presence:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def begin(self, tell: Callable[[str], None]) -> None:
-        """Have the cluster's state, or begin it. :param tell: hears what is waited for."""
+        """Wait for the cluster state, or initialize it. :param tell: receives status messages."""
         identity = self._engine.identity
         if not self._state().cluster_id:
             tell("waiting for the cluster to answer")
-            # Who has joined begins with nothing, and has the state once it has heard of the leader.
+            # A node that has just joined has no state until it has contact with the leader.
             try:
                 await self._consensus.read_index()
             except BlixardError as error:
@@ -70,27 +70,27 @@ class Presence:
         return self._engine.identity.node_id in self._engine.standing().configuration.voters
 
     async def _receive(self) -> None:
-        """Who has joined has nothing until the leader sends it."""
+        """Wait until the leader has sent the state to this newly joined node."""
         async for _ in self._consensus.watch():
             if self._state().cluster_id:
                 return
         raise BlixardError(Code.UNAVAILABLE, "the node stopped before it had the cluster's state")
 
     async def describe(self, record: NodeRecord) -> None:
-        """Put what the node is into the state: now, or as soon as the cluster can decide it."""
+        """Store the node's record in the state, now or as soon as the cluster has quorum."""
         try:
             await self._put(record)
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
-            # Where most members are down, the others must find this one up.
+            # Do not block startup: the other members need this node to be up to reach quorum.
             _log.warning("the cluster cannot decide anything yet: most voters have to be up")
             self._later(until_decided(partial(self._put, record)))
         if legible(record, self._state().level) != record:
             self._later(self._put_whole(record))
 
     async def close(self) -> None:
-        """Try no more."""
+        """Cancel pending registration retries."""
         for task in self._tasks:
             task.cancel()
             await asyncio.wait({task})
@@ -105,7 +105,7 @@ class Presence:
             await self._propose(c.PutNode(node=known))
 
     async def _put_whole(self, record: NodeRecord) -> None:
-        """Put the record once all members can read all of it."""
+        """Store the complete record once the feature level lets all members read it."""
         async for _ in self._consensus.watch():
             if legible(record, self._state().level) == record:
                 return await until_decided(partial(self._put, record))

@@ -1,4 +1,4 @@
-"""This node's QUIC listener: for members, and for whoever has a token and a certificate."""
+"""Runs this node's QUIC listener, for members and for clients with a token and certificate."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ GRACE_SECONDS = 5.0
 
 
 class QuicListener:
-    """Serves a dispatcher at the UDP port that has the number of the members' TCP port.
+    """Serves a dispatcher on the UDP port with the same number as the TCP peer port.
 
-    :param on_refusal: told of each peer that is refused before it could call, by the reason.
+    :param on_refusal: called with the reason for each peer that is refused before its first call.
     """
 
     def __init__(
@@ -54,8 +54,8 @@ class QuicListener:
         self._engine: QuicEngine | None = None
 
     async def open(self, credentials: NodeCredentials) -> str:
-        """Listen: where. :raises BlixardError: FAILED_PRECONDITION naming the address."""
-        from blixard.transport.quic.engine import QuicEngine  # noqa: PLC0415 - most nodes have none
+        """Listen and return the address. :raises BlixardError: FAILED_PRECONDITION on failure."""
+        from blixard.transport.quic.engine import QuicEngine  # noqa: PLC0415 - rarely needed
 
         address = self._settings.cluster.bind_address
         host, port = parse_bind_address(address)
@@ -76,16 +76,16 @@ class QuicListener:
         return server.accept(connection)
 
     def adopt(self, credentials: NodeCredentials) -> None:
-        """Show another certificate on connections from now on."""
+        """Present a new certificate on new connections."""
         if self._engine is not None:
             self._engine.present(credentials)
 
     def forget(self, member: int) -> None:
-        """A member was removed: end its connections."""
+        """Close the connections of a member that was removed."""
         self._visitors.forget(member)
 
     async def close(self) -> None:
-        """Take no more calls, and let those under way finish for a few seconds."""
+        """Stop accepting calls, and let running calls finish for a few seconds."""
         if self._engine is not None:
             self._lines.close()
             await self._engine.close(grace_seconds=GRACE_SECONDS)

@@ -1,7 +1,7 @@
-"""``blixardd --recover`` and ``--restore``: one node begins its cluster anew.
+"""Implements ``blixardd --recover`` and ``--restore``, which force a new single-node cluster.
 
-Both prepare first, and change nothing until `Fresh.begin`. The log goes on in a new incarnation, in
-which this node is the only voter; the others are strangers to it and join again.
+Both prepare first and replace the log only in `Fresh.begin`. The log continues in a new incarnation
+with this node as the only voter. The other nodes are no longer members and must join again.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ MIB = 1024**2
 
 @dataclass(frozen=True, kw_only=True)
 class Fresh:
-    """What the cluster begins anew with. `lost` are the members that are strangers from then on.
+    """The prepared state of the recovered cluster.
 
-    `after` is the entry that the log goes on from.
+    `lost` lists the members that are dropped. `after` is the entry from which the log continues.
     """
 
     data: Path
@@ -52,9 +52,9 @@ class Fresh:
     lost: tuple[str, ...]
 
     def begin(self, now_ms: int) -> Path | None:
-        """Put the new log in the old one's place; where that is kept, None where none was.
+        """Replace the log. Return the path where the old log is kept, or None if there was none.
 
-        :raises BlixardError: what stood in the way; the old log is in its place then.
+        :raises BlixardError: on failure; the old log is then still in place.
         """
         raft, fresh = self.data / "raft", self.data / "raft.new"
         create_alone(fresh, self.identity, after=self.after, state=codec.pieces(self.state))
@@ -72,13 +72,13 @@ class Fresh:
         )
         self.trail.flush()
         kept = self.data / f"raft.before-{self.identity.incarnation}"
-        there = raft.exists()
+        had_log = raft.exists()
         put_in_place(fresh, raft, kept)
-        return kept if there else None
+        return kept if had_log else None
 
 
 def finish(data: Path) -> bool:
-    """Whether an earlier attempt was stopped at its last step, which is done now."""
+    """Complete an earlier attempt that was interrupted in its last step; return whether it was."""
     raft, fresh = data / "raft", data / "raft.new"
     if raft.exists() or state_of(fresh) is not DirectoryState.MEMBER:
         return False
@@ -87,9 +87,9 @@ def finish(data: Path) -> bool:
 
 
 def from_log(settings: Settings, now_ms: int) -> Fresh:
-    """Begin anew with all that this node's own log holds, for a majority that was lost.
+    """Prepare recovery from lost quorum, using every entry in this node's log.
 
-    :raises BlixardError: FAILED_PRECONDITION where the daemon runs, or the log holds no state.
+    :raises BlixardError: FAILED_PRECONDITION if the daemon is running or the log holds no state.
     """
     data, name = Path(settings.node.data_dir), settings.node.name
     if state_of(data / "raft") is DirectoryState.SINGLE_NODE:
@@ -116,9 +116,9 @@ def from_log(settings: Settings, now_ms: int) -> Fresh:
 
 
 def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
-    """Begin anew with a backup of the state, for a cluster that was lost as a whole.
+    """Prepare recovery from a state backup, after the loss of all nodes.
 
-    :raises BlixardError: INVALID_ARGUMENT where the file is none.
+    :raises BlixardError: INVALID_ARGUMENT if the file is not a usable backup.
     """
     try:
         state = unpack(_read_backup(file))
@@ -146,25 +146,25 @@ def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
 
 
 def backup_bytes_max() -> int:
-    """Half of the usable memory: a longer backup does not fit beside the state made of it."""
+    """Return half of the usable memory: a larger backup and its decoded state do not both fit."""
     limits = [resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA)]
     host = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return min([host, *(limit for limit in limits if limit != resource.RLIM_INFINITY)]) // 2
 
 
 def _read_backup(file: Path) -> bytes:
-    """A file or a pipe; of one that is no backup, only the beginning.
+    """Read a backup from a file or pipe. If the header does not match, return only the header.
 
-    :raises ValueError: where it is too long.
+    :raises ValueError: if the backup is too large.
     """
     limit = backup_bytes_max()
     with file.open("rb") as opened:
         if (head := opened.read(len(HEAD))) != HEAD:
             return head
-        content = io.BytesIO()  # gives its bytes away without the copy that a join would make
+        content = io.BytesIO()  # returns its bytes without the copy that a join would make
         content.write(head)
-        told = os.fstat(opened.fileno()).st_size
-        while max(told, content.tell()) <= limit:
+        file_size = os.fstat(opened.fileno()).st_size
+        while max(file_size, content.tell()) <= limit:
             if not content.write(opened.read(MIB)):
                 return content.getvalue()
     raise ValueError(
@@ -183,7 +183,7 @@ def _fresh(
     after: SnapshotMeta,
     state: ClusterState,
 ) -> Fresh:
-    # By the clock: two nodes that are recovered by mistake must not take each other for members.
+    # Time-based, so that two nodes that are both recovered by mistake do not accept each other.
     incarnation = max(identity.incarnation + 1, now_ms // 1000)
     return Fresh(
         data=Path(settings.node.data_dir),
@@ -193,10 +193,12 @@ def _fresh(
         identity=Identity(
             cluster_id=state.cluster_id, node_id=identity.node_id, incarnation=incarnation
         ),
-        # Never before an entry that the audit log tells of.
+        # Never reuse an index that is already in the audit log.
         after=SnapshotMeta(max(after.index, trail.index), after.term),
         state=recovering.alone(state, settings.node.name, identity.node_id),
-        lost=tuple(one.name for one in state.members_sorted() if one.name != settings.node.name),
+        lost=tuple(
+            member.name for member in state.members_sorted() if member.name != settings.node.name
+        ),
     )
 
 
@@ -208,7 +210,7 @@ def _trail(settings: Settings) -> Trail:
 
 
 def _replayed(store: RaftStore, trail: Trail) -> ClusterState:
-    """The state after the whole log; the audit log gets what it lacks."""
+    """Replay the complete log and return the state. Missing audit records are added."""
     machine = audited(trail)
     if store.newest is not None and (data := b"".join(store.newest.data())):
         machine.restore(machine.decode(data), store.newest.meta.index)

@@ -19,17 +19,17 @@ from blixard.security.pki import NodeCredentials
 _log = structlog.get_logger(__name__)
 
 CHECK_SECONDS = 6 * 3600.0
-"""A certificate is renewed with a third of its year left: that is checked often enough."""
+"""Check interval. Ample, because a one-year certificate is renewed with a third left."""
 SET_SECONDS = 60.0
-"""A clock that differs by so much from what it was was set."""
+"""A wall clock jump larger than this means that the clock was set."""
 VOTE_SECONDS = 5.0
-"""How soon a member that has become a voter gets the CA's key."""
+"""Maximum delay before a new voter requests the CA key."""
 
 Ask = Callable[[], Awaitable[NodeCredentials]]
 
 
 class Ensure(Protocol):
-    """Loads the credentials and makes what is due; with `anew` a certificate in any case."""
+    """Loads the credentials and issues any that are due; `anew` forces a new certificate."""
 
     def __call__(self, *, anew: bool = False) -> NodeCredentials: ...
 
@@ -39,16 +39,16 @@ async def _nobody() -> NodeCredentials:
 
 
 class Renewal:
-    """Looks from time to time whether the certificate is due, and hands a new one on.
+    """Checks periodically whether the certificate is due for renewal, and installs the new one.
 
-    `held` are the credentials in use.
+    `held` is the credentials in use.
 
     :param ensure: blocking.
-    :param adopt: takes over a new certificate: connections from then on are shown it.
-    :param ask: has another member issue what this node cannot.
-    :param votes: whether this node is to be a voter, which has the CA's key.
-    :param now_ms: Unix time. When it is set, the certificate is looked at: one that was issued by a
-        clock that was ahead is not valid yet.
+    :param adopt: installs a new certificate for new connections.
+    :param ask: requests a certificate from another member if this node cannot issue it.
+    :param votes: whether this node is a voter, which must have the CA key.
+    :param now_ms: Unix time. A clock jump triggers a check, because a certificate issued while the
+        clock was ahead is not valid yet.
     """
 
     def __init__(
@@ -77,17 +77,17 @@ class Renewal:
         self._asked: asyncio.Task[NodeCredentials | BlixardError] | None = None
 
     def start(self) -> None:
-        """Look from now on."""
+        """Start the periodic checks."""
         self._task = spawn(
             self._run(now=bool(self.held.due)), name="renewal", on_failure=self._on_failure
         )
 
     def look(self) -> None:
-        """Look at once: this host has other names, say."""
+        """Trigger a check now, for example because the host's names changed."""
         self._bell.set()
 
     async def close(self) -> None:
-        """Look no more."""
+        """Stop the checks and any running renewal."""
         if tasks := {task for task in (self._task, self._asked) if task is not None}:
             for task in tasks:
                 task.cancel()
@@ -110,18 +110,19 @@ class Renewal:
                 due = loop.time() + self._every_seconds
 
     async def check(self) -> None:
-        """Renew what is due. What stands in the way is logged, and tried again next time."""
+        """Renew the certificate if it is due. Errors are logged; the next check retries."""
         try:
             await self._look()
         except BlixardError as error:
             _log.error("cannot renew the node's certificate", error=str(error))
 
     async def renew(self) -> NodeCredentials:
-        """Renew the certificate now. Who asks while that goes on gets the same one.
+        """Renew the certificate now. Concurrent callers share one renewal.
 
-        It does not end with the caller: what is in the file has to be shown as well.
+        Cancelling the caller does not cancel the renewal: a certificate that was written to disk
+        must also be put to use.
 
-        :raises BlixardError: what stands in the way; the old one stays in use.
+        :raises BlixardError: on failure; the old certificate stays in use.
         """
         if self._asked is None or self._asked.done():
             self._asked = spawn(
@@ -137,7 +138,7 @@ class Renewal:
             return await self._look(anew=True)
         except BlixardError as error:
             return error
-        except asyncio.CancelledError:  # by `close` alone
+        except asyncio.CancelledError:  # only `close` cancels this task
             return BlixardError(Code.UNAVAILABLE, "the node is stopping")
 
     async def _look(self, *, anew: bool = False) -> NodeCredentials:

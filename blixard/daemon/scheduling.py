@@ -1,4 +1,4 @@
-"""Schedules on a node: their loop, joined to its stores and its policies, and their gauges."""
+"""Builds the backup schedule loop with the node's stores and policies, and updates its gauges."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def schedule_loop(
     propose: Callable[[Body], Awaitable[Outcome]],
     on_failure: Callable[[BaseException], None],
 ) -> ScheduleLoop:
-    """:param propose: as this node."""
+    """Create the loop. :param propose: proposes a command as this node."""
     core = pipeline.core
     ports = SchedulePorts(
         node=core.node,
@@ -39,13 +39,15 @@ def schedule_loop(
 
 
 async def update_schedules(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
-    """How the schedules of backups stand."""
+    """Update the gauges of the backup schedules."""
 
     def count() -> dict[str, list[ScheduledVm]]:
         return {
-            name: list(backup_turns.standing(state, one, now_ms, zone_or_utc(one.spec.time_zone)))
-            for name, one in state.schedules.items()
+            name: list(
+                backup_turns.standing(state, schedule, now_ms, zone_or_utc(schedule.spec.time_zone))
+            )
+            for name, schedule in state.schedules.items()
         }
 
-    # Apart from the loop: each schedule may look at all VMs.
+    # Count in a thread, because each schedule may scan all VMs.
     metrics.schedules.set(await asyncio.to_thread(count) if state.schedules else {}, now_ms)

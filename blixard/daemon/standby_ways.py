@@ -1,4 +1,4 @@
-"""How a VM's node reaches the holder of a copy: it asks over a line, and sends through a tunnel."""
+"""Connects a VM's node to a replica node: a request on a peer stream, then data in a tunnel."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class _Wanted(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TunnelWays:
-    """Implements reconcile.standby_ports.StandbyWays."""
+    """Implements `blixard.reconcile.standby_ports.StandbyWays`."""
 
     def __init__(
         self, lines: Lines, tunnels: MigrationTunnels, state: Callable[[], ClusterState]
@@ -45,22 +45,22 @@ class TunnelWays:
     async def connect(self, holder: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
         """As StandbyWays.connect."""
         offer = await self._ask(holder, _Wanted(uuid, epoch))
-        ours, theirs = _pair()
-        with ours:
-            with theirs:
-                tunnel = await self._tunnels.open_one(offer, theirs)
+        local_end, tunnel_end = _pair()
+        with local_end:
+            with tunnel_end:
+                tunnel = await self._tunnels.open_one(offer, tunnel_end)
             try:
-                yield ours
+                yield local_end
             finally:
                 await tunnel.leave()
 
     async def answer(
         self, number: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        """What a member is answered that wants to send: transport.lines.Answers."""
+        """Reply to a peer's replication request; implements `blixard.transport.lines.Answers`."""
         first, member = await anext(frames, None), self._state().member_of(number)
         if first is None:
-            return  # it has gone away
+            return  # the peer disconnected
         if member is None:
             raise BlixardError(Code.PERMISSION_DENIED, "only members send copies")
         if self._admit is None:
@@ -72,9 +72,9 @@ class TunnelWays:
         serve = await self._admit(member.name, wanted.uuid, wanted.epoch)
 
         async def reach(stream: str) -> socket.socket:
-            ours, theirs = _pair()
-            serve(ours)
-            return theirs
+            local_end, tunnel_end = _pair()
+            serve(local_end)
+            return tunnel_end
 
         offer = await self._tunnels.admit_to(member.name, OF_COPY + wanted.uuid, reach)
         yield msgspec.msgpack.encode(offer)

@@ -1,4 +1,4 @@
-"""What a member does for the cluster where it leads, whatever becomes of its own guests."""
+"""Runs the cluster-wide loops, which act mainly on the leader and need no hypervisor."""
 
 from __future__ import annotations
 
@@ -20,11 +20,10 @@ from blixard.services.core import Ask
 
 
 class Part:
-    """Who belongs to the log, which nodes answer, what clocks say, how operations with several
-    VMs go on. Runs until closed.
+    """The loops for membership, liveness, clock skew and multi-VM operations. Run until closed.
 
-    :param ask: has another node answer.
-    :param on_failure: hears of a defect in them.
+    :param ask: calls another node.
+    :param on_failure: called on an unexpected exception in a loop.
     """
 
     def __init__(
@@ -81,11 +80,11 @@ class Part:
         )
 
     def start(self) -> None:
-        """Begin; the engine must have started."""
+        """Start the loops. The engine must have started."""
         for loop in self._loops:
             loop.start()
 
     async def close(self) -> None:
-        """Stop between steps; whoever leads next goes on."""
+        """Stop the loops between steps. The next leader continues the work."""
         for loop in self._loops:
             await loop.close()

@@ -1,4 +1,4 @@
-"""A node's clocks, and how it hears those of the other members."""
+"""Provides a node's clocks and the loop that polls the other members' clocks."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from blixard.state.cluster import ClusterState
 
 
 def unix_ms() -> int:
-    """Unix time in milliseconds."""
+    """Return Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 def steady_seconds() -> float:
-    """A clock that nobody sets, and that goes on while the host sleeps."""
+    """Return the time of a monotonic clock that keeps running during suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def clocks_of(
     settings: Settings, own_ms: Callable[[], int], state: Callable[[], ClusterState]
 ) -> Clocks:
-    """What a node knows of the members' clocks: at first its own.
+    """Create the tracker of the members' clocks, which initially knows only the local clock.
 
-    :param state: the newest applied state.
+    :param state: returns the latest applied state.
     """
 
     name = settings.node.name
@@ -45,7 +45,7 @@ def clocks_of(
         steady=steady_seconds,
         voters=lambda: {member.id for member in state().voters()},
         here=here,
-        steps_aside=settings.consensus.engine != "etcd",  # where nobody hands leadership over
+        steps_aside=settings.consensus.engine != "etcd",  # etcd has no leadership transfer
     )
 
 
@@ -58,7 +58,7 @@ def clock_loop(
     membership: Membership,
     on_failure: Callable[[BaseException], None],
 ) -> ClockLoop:
-    """What keeps `clocks` up to date by asking the other members."""
+    """Create the loop that updates `clocks` by polling the other members."""
 
     async def clock_of(member: MemberRecord) -> int:
         reply = await ask(member.name, HealthCheckRequest())

@@ -1,4 +1,4 @@
-"""The Unix sockets of a migration on this host."""
+"""Manages the Unix sockets of a migration on this host."""
 
 from __future__ import annotations
 
@@ -14,41 +14,41 @@ from blixard.tunnels.names import STREAMS
 from blixard.vm.migrating import Sockets
 
 REACH_SECONDS = 10.0
-"""How long a guest that is to be received may take until it listens."""
+"""Time allowed for the incoming guest's QEMU to start listening."""
 _LOOK_SECONDS = 0.02
 _NOT_YET = (errno.ENOENT, errno.ECONNREFUSED, errno.EAGAIN)
-"""Nobody is there; nobody listens; too many others wait to be let in."""
+"""Errors to retry: the socket is missing, has no listener, or has a full backlog."""
 _WAITING = 8
 
 
 def listen(sockets: Sockets) -> list[socket.socket]:
-    """Listen on all of them, in the order of tunnels.names.STREAMS, for root alone.
+    """Listen on all sockets, for root only, in the order of `blixard.tunnels.names.STREAMS`.
 
-    The hypervisor's user may pass their directory: it gets a socket from root, and connects.
+    The hypervisor's user may traverse the directory: it receives a socket from root and connects.
 
-    :raises OSError: when that cannot be.
+    :raises OSError: if a socket cannot be created.
     """
     listening: list[socket.socket] = []
     try:
         for path in _paths(sockets):
             make_passable(path.parent)
-            path.unlink(missing_ok=True)  # of an attempt that nobody saw the end of
-            one = socket.socket(socket.AF_UNIX)
-            listening.append(one)
-            one.bind(str(path))
+            path.unlink(missing_ok=True)  # left by an interrupted attempt
+            listener = socket.socket(socket.AF_UNIX)
+            listening.append(listener)
+            listener.bind(str(path))
             path.chmod(0o600)
-        for one in listening:
-            one.listen(_WAITING)
+        for listener in listening:
+            listener.listen(_WAITING)
     except BaseException:
-        for one in listening:
-            one.close()
+        for listener in listening:
+            listener.close()
         remove(sockets)
         raise
     return listening
 
 
 def remove(sockets: Sockets) -> None:
-    """Remove them, and their directory when nothing else is in it."""
+    """Remove the sockets, and their directory if it is then empty."""
     for path in _paths(sockets):
         with suppress(OSError):
             path.unlink(missing_ok=True)
@@ -58,9 +58,9 @@ def remove(sockets: Sockets) -> None:
 
 
 async def connect(path: str) -> socket.socket:
-    """Connect to a socket, where somebody may begin to listen only now.
+    """Connect to a socket, retrying while its listener starts.
 
-    :raises BlixardError: UNAVAILABLE when nobody does in time.
+    :raises BlixardError: UNAVAILABLE if nothing listens in time.
     """
     loop = asyncio.get_running_loop()
     until = loop.time() + REACH_SECONDS
@@ -77,7 +77,7 @@ async def connect(path: str) -> socket.socket:
                 ) from error
             await asyncio.sleep(_LOOK_SECONDS)
         else:
-            connection.setblocking(True)  # who gets it has it as it is
+            connection.setblocking(True)  # the receiver of the descriptor inherits this mode
             return connection
 
 

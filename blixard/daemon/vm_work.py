@@ -1,4 +1,4 @@
-"""What works on a node's VMs and volumes, from when there is a hypervisor."""
+"""Runs the control loops for a node's VMs and volumes once the hypervisor is available."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ from blixard.vm.tunnels import Tunnels
 
 
 class VmWork:
-    """The loops, joined. They begin with `start`; VMs wait until a majority has answered.
+    """The node's VM and volume loops. After `start`, the VM loops wait for quorum.
 
-    :param on_failure: hears of a defect in one of them.
+    :param on_failure: called on an unexpected exception in a loop.
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class VmWork:
         )
 
     def start(self) -> None:
-        """Begin; the engine must have started, and the backend be open."""
+        """Start the loops. The engine must have started, and the backend must be open."""
         self._permits.open()
         self._boot.start()
         self._alone.start()
@@ -114,12 +114,12 @@ class VmWork:
         self._migrations.start()
         self._protect.start()
 
-    async def admit(self, one: OperationRecord) -> bytes:
+    async def admit(self, operation: OperationRecord) -> bytes:
         """As MigrationLoop.admit."""
-        return await self._migrations.admit(one)
+        return await self._migrations.admit(operation)
 
     async def end_guest(self, uuid: str) -> None:
-        """Take a guest's power away, after whatever its worker is at; ok where there is none."""
+        """Power a guest off after its worker's current step. Do nothing if there is no domain."""
         async with self._ports.hands.on(uuid):
             if await self._ports.backend.observe(uuid) is not None:
                 await self._ports.backend.destroy(uuid)
@@ -129,9 +129,9 @@ class VmWork:
         await self._alone.start_vm(vm, said)
 
     async def close(self) -> None:
-        """Stop between steps; one part's failure spares the others.
+        """Stop all loops between steps, even if one fails.
 
-        Guests run on, but for those with standby copies where the host goes down.
+        Guests keep running, except that replicated guests are shut down if the host is stopping.
         """
         async with AsyncExitStack() as stack:
             vms = (self._vms, self._migrations, self._boot, self._alone, self._old_disks)
@@ -139,6 +139,6 @@ class VmWork:
                 stack.push_async_callback(part.close)
             has_guests = bool(self._protect.guests())
             if has_guests and await asyncio.to_thread(host.is_going_down):
-                # First: a guest that is reported off would stay off after the boot.
+                # Stop reporting first: a guest reported as off would stay off after the reboot.
                 await self._vms.close()
                 await self._protect.shut_guests_down()

@@ -38,9 +38,9 @@ HYPERVISOR_RETRY_SECONDS = 2.0
 
 
 class Daemon:
-    """One node. `start` returns when it serves; `stop` leaves the guests running.
+    """A running node. `start` returns when the node serves; `stop` leaves the guests running.
 
-    `listening` is set once callers are answered, if only with what the node waits for.
+    `listening` is set once calls get a response, even if that only reports what startup waits for.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -77,21 +77,21 @@ class Daemon:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """Where the daemon listens: by ``http_unix``, ``https``, ``grpc_unix``, ``grpc``, ``quic``.
+        """The listen addresses, keyed ``http_unix``, ``https``, ``grpc_unix``, ``grpc``, ``quic``.
 
-        Those that `transport.mode` leaves out are missing.
+        Listeners that `transport.mode` disables are omitted.
         """
         return self._listeners.addresses
 
     @property
     def waits_for(self) -> str:
-        """Why the node does not serve yet, or ''."""
+        """The reason why the node does not serve yet, or ''."""
         return self._node.reason
 
     async def start(self) -> None:
-        """Listen, recover the state, connect to the hypervisor, describe the node, serve.
+        """Listen, recover the state, connect to the hypervisor, register the node, and serve.
 
-        :raises BlixardError: what stands in the way, in words for the operator.
+        :raises BlixardError: with a message for the operator.
         """
         require_programs()
         await in_thread(partial(prepare, self.settings))
@@ -121,18 +121,18 @@ class Daemon:
         await self._node.run(backend, address, member_address=self._members.address)
         work = keep_tidy(self._pipeline.core)
         self._tidying = spawn(work, name="leftovers of restores", on_failure=self._node.on_failure)
-        if self.settings.consensus.engine != "etcd":  # where all nodes read the same log
+        if self.settings.consensus.engine != "etcd":  # with etcd, all roles read the same log
             work = self.mover.follow_role()
             self._role = spawn(work, name="role", on_failure=self._node.on_failure)
         if self.settings.transport.http.announce:
-            from blixard.daemon.announcing import announce, failed  # noqa: PLC0415 - few nodes do
+            from blixard.daemon.announcing import announce, failed  # noqa: PLC0415 - rarely used
 
             work = announce(self._node.identity, self._listeners.addresses["https"])
             self._announcement = spawn(work, name="announcement", on_failure=failed)
         _log.info("ready", node=self.settings.node.name, **self.addresses)
 
     async def stop(self) -> None:
-        """Stop serving, finish what is under way, keep the guests."""
+        """Stop serving and finish work in progress. Guests keep running."""
         self._node.reason = STOPPING
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._members.close)
@@ -152,13 +152,13 @@ class Daemon:
         _log.info("stopped", node=self.settings.node.name)
 
     def _moved(self, address: str) -> None:
-        """Have the members' table and the certificate name this host's new address."""
+        """Update the members table and the certificate with this host's new address."""
         self._node.moved(address)
         if self._renewal is not None:
             self._renewal.look()
 
     async def _connect(self) -> None:
-        """Let other hosts in, members first: who calls is told what this node waits for."""
+        """Open the network listeners, peers first. Early callers learn what startup waits for."""
         credentials = await in_thread(self._credentials)
         await self._members.open(credentials)
         self._members.on_removal.append(self._listeners.forget)
@@ -166,24 +166,27 @@ class Daemon:
         self._credentials_shown = credentials
 
     def _stranded(self) -> bool:
-        """Whether a cluster has admitted this node, and has not sent its state."""
+        """Return whether a cluster has admitted this node but has not yet sent its state."""
         return self._credentials_shown is not None and not self._node.state.cluster_id
 
     def _adopt(self, credentials: NodeCredentials) -> None:
-        """Show a new certificate to everybody."""
+        """Present a new certificate to clients and peers."""
         self._listeners.adopt(credentials)
         self._members.adopt(credentials)
 
     def _names(self) -> tuple[str, ...]:
-        """Those under which members and callers reach this node, none twice."""
+        """Return the names by which members and clients reach this node, without duplicates."""
         cluster = self.settings.cluster
         addresses = filter(None, (cluster.advertise_address, cluster.bind_address))
         own = (parse_bind_address(address)[0] for address in addresses)
-        said = (*(one for one in own if not is_unspecified(one)), *self.settings.tls.extra_names)
-        return tuple(dict.fromkeys((*host.names(), *said)))
+        configured = (
+            *(name for name in own if not is_unspecified(name)),
+            *self.settings.tls.extra_names,
+        )
+        return tuple(dict.fromkeys((*host.names(), *configured)))
 
     async def _ask_voter(self) -> NodeCredentials:
-        """Have another member issue what this one cannot."""
+        """Request a certificate from a voter, because this node cannot issue it."""
         return await renewed(
             self._data / "pki",
             identity=self._node.identity,
@@ -205,7 +208,7 @@ class Daemon:
         return credentials
 
     async def _open_backend(self) -> Backend:
-        """The hypervisor may come up after us: wait for it, saying so in /ready."""
+        """Open the backend. If the hypervisor is not up yet, wait and report that in /ready."""
         self._node.reason = "looking for an accelerator"
         owner = f"{self._node.state.cluster_id}.{self.settings.node.name}"
         backend = await make_backend(
@@ -226,9 +229,9 @@ class Daemon:
 
 
 def _publish(data: Path, ca_cert_pem: bytes) -> None:
-    """The CA certificate is public: clients copy it from here.
+    """Write the CA certificate to a world-readable file, from which clients copy it.
 
-    :raises BlixardError: UNAVAILABLE where it cannot be written.
+    :raises BlixardError: UNAVAILABLE if the file cannot be written.
     """
     public, staging = data / "ca.pem", data / ".ca.pem.new"
     try:

@@ -1,1 +1,5 @@
-"""How this host becomes a member of a cluster: `joiner` asks, `staging` changes the files."""
+"""Makes this host join or leave a cluster.
+
+Start with `blixard.daemon.joining.joiner`, which requests admission, and
+`blixard.daemon.joining.staging`, which switches the data directory atomically.
+"""

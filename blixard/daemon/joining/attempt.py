@@ -1,7 +1,7 @@
-"""One attempt to join, kept until it has come to its end.
+"""Persists a join attempt until it has finished.
 
-The key, the request and its id are on the disk before they are used. After a crash the same
-question is asked again, and gets the same answer: one number, and one use of the token.
+The key, the request and the request ID are written to disk before use. After a crash the same
+request is repeated and gets the same reply, so a join takes one member ID and one use of the token.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ _FILE = "attempt"
 
 
 class Attempt(msgspec.Struct, frozen=True, kw_only=True):
-    """What is asked, and with which keys. ``repr`` leaves the keys out.
+    """A join request and its private keys. ``repr`` omits the keys.
 
-    `peer_key_pem` is empty in an attempt that a version before 0.4.0 began.
+    `peer_key_pem` is empty in an attempt started by a version before 0.4.0.
     """
 
     request_id: str
@@ -44,7 +44,7 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def key(self) -> PrivateKey:
-        """The key for which a certificate is asked."""
+        """The key for which a certificate is requested."""
         key = load_pem_private_key(self.key_pem, password=None)
         assert isinstance(key, PrivateKey)
         return key
@@ -53,9 +53,9 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
 def begin(
     data: Path, *, token_id: str, name: str, address: str, names: Sequence[str], now_ms: int
 ) -> Attempt:
-    """The attempt that was begun with this token, name and address, or a new one. Blocking.
+    """Return the stored attempt for this token, name and address, or a new attempt. Blocking.
 
-    :raises OSError: where it cannot be kept.
+    :raises OSError: if the attempt cannot be stored.
     """
     directory = data / DIRECTORY
     if directory.exists():
@@ -68,11 +68,11 @@ def begin(
             return found
         shutil.rmtree(directory)
     key, peer_key = new_key(), new_peer_key()
-    asked = new_request(key, name=name, names=names, peer_key=peer_key)
+    signing_request = new_request(key, name=name, names=names, peer_key=peer_key)
     request = JoinClusterRequest(
         name=name,
         address=address,
-        certificate_request=asked.decode(),
+        certificate_request=signing_request.decode(),
         version=__version__,
         level=FEATURE_LEVEL,
     )
@@ -88,13 +88,13 @@ def begin(
 
 
 def forget(data: Path) -> None:
-    """The attempt has come to its end. Blocking. :raises OSError:"""
+    """Delete the stored attempt. Blocking. :raises OSError:"""
     if (data / DIRECTORY).exists():
         shutil.rmtree(data / DIRECTORY)
 
 
 def sweep(data: Path) -> None:
-    """Remove what was left of an attempt that has come to its end. Blocking. :raises OSError:"""
+    """Remove the leftovers of a finished attempt. Blocking. :raises OSError:"""
     if not (data / DIRECTORY / _FILE).exists():
         forget(data)
 

@@ -1,4 +1,4 @@
-"""At a start, before anything is opened: finish a change of cluster, or join at the first start."""
+"""Completes a pending cluster change at startup, or joins a cluster on the first start."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ _log = structlog.get_logger(__name__)
 
 
 async def enter_first(settings: Settings, tell: Callable[[str], None]) -> None:
-    """Have the data directory be that of one node, old or new.
+    """Bring the data directory into a consistent state before anything in it is opened.
 
-    Where it is empty and the settings name members to join, it is a member's afterwards. These may
-    come up after this host: until one answers, it is waited for.
+    If the directory is empty and ``cluster.join`` is set, join that cluster. The listed members may
+    start after this host, so the join is retried until one of them responds.
 
-    :param tell: hears what is waited for.
-    :raises BlixardError: why the host cannot join, or its files cannot be changed.
+    :param tell: receives a status message while waiting.
+    :raises BlixardError: if the host cannot join or its files cannot be changed.
     """
     data = Path(settings.node.data_dir)
     try:
@@ -45,19 +45,19 @@ async def enter_first(settings: Settings, tell: Callable[[str], None]) -> None:
 
 
 async def _join(settings: Settings, token: str, tell: Callable[[str], None]) -> None:
-    from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - once in a lifetime
+    from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
-    joiner, said = Joiner(settings, left=""), ""
+    joiner, last_error = Joiner(settings, left=""), ""
     while True:
         try:
             await joiner.stage(settings.cluster.join, token)
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
-            if said != error.message:
+            if last_error != error.message:
                 _log.warning("cannot join the cluster yet", error=error.message)
-            said = error.message
-            tell(f"joining {', '.join(settings.cluster.join)}: {said}")
+            last_error = error.message
+            tell(f"joining {', '.join(settings.cluster.join)}: {last_error}")
             await asyncio.sleep(RETRY_SECONDS)
         else:
             return

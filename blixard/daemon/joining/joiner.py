@@ -1,4 +1,4 @@
-"""Asks the members of a cluster to take this host in, and stages what they answer."""
+"""Requests admission to a cluster and stages the files from the reply."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from blixard.security.enrolment import PresentedEnrolment
 from blixard.security.node_identity import NodeIdentity
 
 _SECONDS = 60.0
-# After these the same question may get another answer; after any other it is settled.
+# After these errors the same request may still succeed. Any other error is final.
 _OPEN = (
     Code.UNAVAILABLE,
     Code.DEADLINE_EXCEEDED,
@@ -42,9 +42,9 @@ _log = structlog.get_logger(__name__)
 
 
 class Joiner:
-    """Joins by an enrolment token. `staging.decide` is left to the caller.
+    """Joins with an enrolment token. The caller commits the join with `staging.decide`.
 
-    :param left: the id of the cluster that this host leaves, empty for none.
+    :param left: the ID of the cluster that this host leaves, or ''.
     :param now_ms: Unix time in milliseconds.
     """
 
@@ -57,9 +57,9 @@ class Joiner:
         self._left = left
 
     async def stage(self, addresses: Sequence[str], token: str) -> NodeIdentity:
-        """Be admitted by one of the members at `addresses`, tried in turn, and stage the rest.
+        """Request admission from each of `addresses` in turn, and stage the new member's files.
 
-        :raises BlixardError: why not; UNAVAILABLE where trying again may help.
+        :raises BlixardError: if the join fails; UNAVAILABLE if a retry may help.
         """
         presented = enrolment.parse(token)
         failures = []
@@ -79,11 +79,11 @@ class Joiner:
         )
 
     async def _by(self, address: str, token: str, presented: PresentedEnrolment) -> NodeIdentity:
-        there, port = parse_bind_address(address)
-        wire = await open_pinned(there, port, pins=presented.pins, token=token)
+        member_host, port = parse_bind_address(address)
+        wire = await open_pinned(member_host, port, pins=presented.pins, token=token)
         caller = Caller(wire, RetryPolicy(attempts=3))
         try:
-            made = await in_thread(partial(self._begin, presented, there))
+            made = await in_thread(partial(self._begin, presented, member_host))
             async with answering(self._settings.cluster.bind_address) as shows:
                 reply = await self._ask(caller, made, shows)
         finally:
@@ -97,9 +97,11 @@ class Joiner:
             )
         on_etcd = self._settings.consensus.engine == "etcd"
         staged = partial(staging.stage, self._data, made, reply, left=self._left, on_etcd=on_etcd)
-        who = await in_thread(staged)
-        _log.info("was admitted to a cluster", cluster=who.cluster_id, id=who.number, by=address)
-        return who
+        identity = await in_thread(staged)
+        _log.info(
+            "was admitted to a cluster", cluster=identity.cluster_id, id=identity.number, by=address
+        )
+        return identity
 
     async def _ask(self, caller: Caller, made: Attempt, shows: str) -> JoinClusterReply:
         try:
@@ -111,7 +113,7 @@ class Joiner:
             )
         except BlixardError as error:
             if error.code is Code.INVALID_ARGUMENT and error.field == "shows" and shows:
-                return await self._ask(caller, made, "")  # a member of before 0.6.0
+                return await self._ask(caller, made, "")  # the member is older than 0.6.0
             if error.code not in _OPEN:
                 await in_thread(partial(attempt.forget, self._data))
             raise

@@ -1,4 +1,4 @@
-"""Has the running node change its cluster, or its role there: stage, end, decide, start anew."""
+"""Changes a running node's cluster or role: stage the files, stop, commit, restart."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ RETRY_SECONDS = 1.0
 
 
 class Mover:
-    """Implements services.core.Moves for `node`, which is set once there is one.
+    """Implements `blixard.services.core.Moves` for `node`, which is assigned after construction.
 
-    `staged` is set when the node is to end; then `decide`, and start anew.
+    `staged` is set when the node must stop. The caller then calls `decide` and restarts the daemon.
     """
 
     node: Node
@@ -37,19 +37,19 @@ class Mover:
 
     async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """As Moves.enter."""
-        from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - once in a lifetime
+        from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
-        # From the log: a host that was admitted and never served has no state.
+        # Use the log's identity: a host that was admitted but never served has no state.
         left, before = self.node.identity.cluster_id, self.node.reason
         self.node.reason = "joining another cluster"
         try:
-            who = await Joiner(self._settings, left=left).stage(addresses, token)
+            identity = await Joiner(self._settings, left=left).stage(addresses, token)
         except BaseException:
             self.node.reason = before
             raise
-        self._to = who.cluster_id
+        self._to = identity.cluster_id
         self.staged.set()
-        return who
+        return identity
 
     async def leave(self) -> None:
         """As Moves.leave."""
@@ -63,11 +63,11 @@ class Mover:
         self.staged.set()
 
     async def follow_role(self) -> None:
-        """Have the node start anew where it is to be an agent and is none, or the other way."""
+        """Request a restart when the node's role changes to or from agent."""
         async for _ in self.node.consensus.watch():
             while self._has_other_role():
                 try:
-                    # What is known here may be old, and a voter must not go.
+                    # The local state may be stale, and a voter must not leave by mistake.
                     await self.node.consensus.read_index()
                 except BlixardError:
                     await asyncio.sleep(RETRY_SECONDS)
@@ -88,9 +88,9 @@ class Mover:
         return agent or number not in (*configuration.voters, *configuration.voters_outgoing)
 
     def decide(self) -> None:
-        """After the node's end: take what was staged, unless somebody has used it meanwhile.
+        """Commit the staged change after the node has stopped, unless it came into use meanwhile.
 
-        :raises BlixardError: why the node stays what it was.
+        :raises BlixardError: if the change is not made.
         """
         if self._agent is not None:
             change_role(self._data / "raft", agent=self._agent)

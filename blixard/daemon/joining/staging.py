@@ -1,9 +1,9 @@
-"""From the files of one cluster's node to those of another one's, all or nothing.
+"""Switches the data directory from one cluster to another atomically.
 
-The member's files are written into ``joining/member``. Renaming that to ``entering`` decides:
-before, the node is what it was; from then on it is the new member, and `complete`, with which every
-start begins, puts its files in place one by one. A stop in between leads to the next start, which
-goes on. Of the old cluster only the audit log is kept, in ``left/CLUSTER``.
+The new member's files are written to ``joining/member``. Renaming that directory to ``entering`` is
+the commit point. After the rename, `complete`, which runs at every start, moves the files into
+place one by one, so an interrupted switch resumes at the next start. Of the old cluster only the
+audit log is kept, in ``left/CLUSTER``.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _FROM = "from"
 _ALONE = "alone"
 _LEFT = "left"
 MEMBERS = "members.json"
-"""Where the other members were when this one joined, until the state says it."""
+"""File with the members' addresses at join time, used until the cluster state has them."""
 
 _PARTS = ("pki", "raft", "etcd", _AUDIT, MEMBERS)
 
@@ -46,12 +46,12 @@ _PARTS = ("pki", "raft", "etcd", _AUDIT, MEMBERS)
 def stage(
     data: Path, made: Attempt, reply: JoinClusterReply, *, left: str, on_etcd: bool = False
 ) -> NodeIdentity:
-    """Write what makes this host a member beside what it is now. Blocking.
+    """Write the new member's files next to the current files. Blocking.
 
-    :param left: the id of the cluster that it leaves, empty for none.
-    :param on_etcd: the log is in etcd, and not on this host.
-    :raises BlixardError: INTERNAL where the reply does not fit the request; else as create_joiner.
-    :raises OSError: where files cannot be written.
+    :param left: the ID of the cluster that the host leaves, or ''.
+    :param on_etcd: whether the log is in etcd instead of on this host.
+    :raises BlixardError: INTERNAL if the reply does not match the request; else as `create_joiner`.
+    :raises OSError: if files cannot be written.
     """
     who = NodeIdentity(cluster_id=reply.cluster_id, name=made.request.name, number=reply.id)
     staged = data / attempt.DIRECTORY / _STAGED
@@ -77,7 +77,7 @@ def stage(
 
 
 def stage_alone(data: Path, *, left: str) -> None:
-    """Write that this host is to begin a cluster of its own. Blocking. :raises OSError:"""
+    """Stage a switch to a new single-node cluster. Blocking. :raises OSError:"""
     attempt.forget(data)
     keyfiles.create_directory(data / attempt.DIRECTORY, {})
     staged = {_FROM: left.encode(), _ALONE: b""}
@@ -85,19 +85,19 @@ def stage_alone(data: Path, *, left: str) -> None:
 
 
 def decide(data: Path) -> None:
-    """This host is the new member from now on. Nothing of the old node may run. Blocking.
+    """Commit the staged switch. The old node must have stopped completely. Blocking.
 
-    :raises OSError: it is not.
+    :raises OSError: if the commit fails.
     """
     (data / attempt.DIRECTORY / _STAGED).rename(data / _ENTERING)
     keyfiles.sync_directory(data)
 
 
 def complete(data: Path) -> bool:
-    """Put the files of the new member in place, where that was decided. Blocking.
+    """Move the new member's files into place if a switch was committed. Blocking.
 
     :returns: whether there was anything to do.
-    :raises OSError: to be called again.
+    :raises OSError: on failure; the call can be repeated.
     """
     entering = data / _ENTERING
     if (data / attempt.DIRECTORY / _STAGED / _ALONE).exists():
@@ -115,7 +115,7 @@ def complete(data: Path) -> bool:
         (entering / f"old-{_AUDIT}").rename(kept / _AUDIT)
         for directory in (kept, kept.parent, data):
             keyfiles.sync_directory(directory)
-    # Not removed where it is: half of it would look like something to go on with.
+    # Rename before deleting: a half-deleted ``entering`` would look like a switch to resume.
     attempt.forget(data)
     entering.rename(data / attempt.DIRECTORY)
     keyfiles.sync_directory(data)
@@ -124,7 +124,7 @@ def complete(data: Path) -> bool:
 
 
 def first_members(data: Path) -> tuple[MemberAddress, ...]:
-    """The other members at the time of joining; none for who founded its cluster. Blocking."""
+    """Return the other members at join time; empty on the node that bootstrapped. Blocking."""
     try:
         return msgspec.json.decode((data / MEMBERS).read_bytes(), type=tuple[MemberAddress, ...])
     except FileNotFoundError:
@@ -136,7 +136,7 @@ def _keys(made: Attempt, reply: JoinClusterReply, who: NodeIdentity) -> dict[str
     certificate = x509.load_pem_x509_certificate(reply.certificate.encode())
     ca = x509.load_pem_x509_certificate(reply.ca_certificate.encode())
     fits = same_key(certificate, key) and signed_by(certificate, ca)
-    # Empty from a voter before 0.4.0: the node then has its certificate renewed when it starts.
+    # A voter older than 0.4.0 certifies no peer ID; the node renews the certificate at startup.
     ids = ("", id_of(read_peer_key(made.peer_key_pem)) if made.peer_key_pem else "")
     if not fits or identity_of(certificate) != who or certified_id(certificate) not in ids:
         raise BlixardError(Code.INTERNAL, "the certificate that came is not the one asked for")
@@ -149,16 +149,15 @@ def _keys(made: Attempt, reply: JoinClusterReply, who: NodeIdentity) -> dict[str
 
 
 def _free(left: Path, cluster: str) -> Path:
-    """Where a cluster's files are kept; a host can leave the same one more than once."""
+    """Return an unused directory for a cluster's files; a host can leave a cluster repeatedly."""
     names = (cluster if number == 1 else f"{cluster}.{number}" for number in count(1))
     return next(left / name for name in names if not (left / name / _AUDIT).exists())
 
 
 def _replace(path: Path, new: Path | None, old: Path) -> None:
-    """Put `new`, or nothing, where `path` is, which goes to `old`; a stop leaves something to go on
-    with."""
+    """Move `path` to `old` and `new`, if given, to `path`. Resumable after an interruption."""
     if new is not None and not new.exists():
-        return  # it is there already
+        return  # already moved into place
     if path.exists():
         path.rename(old)
     if new is not None:

@@ -1,8 +1,8 @@
-"""Whether a host that joins and the members reach each other, looked at before it is one of them.
+"""Checks connectivity in both directions between a joining host and the members.
 
-Who is admitted and not reached gets nothing of the log, and a name or an address that only its own
-host understands is seen by nobody until then. So the members look whether this very host answers at
-the address that it gives, and it looks whether one of them answers at theirs.
+An admitted but unreachable node never receives the log, and an address that only works on its own
+host would go unnoticed until then. So the members check that this host responds at its advertised
+address, and this host checks that at least one member responds.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from blixard.transport.listening import tcp_listener
 from blixard.transport.showing import certificates_shown
 
 SECONDS = 5.0
-"""How long one address is waited for: less than a call that joins."""
+"""Timeout for one address; shorter than the timeout of the join call."""
 
 
 @asynccontextmanager
 async def answering(bind_address: str) -> AsyncIterator[str]:
-    """Have somebody answer at the members' port of this host.
+    """Make sure that a TLS listener responds on this host's peer port.
 
-    Gives the SHA-256 (hex) of the certificate shown there; '' where the port is not known before.
-    A daemon that runs already answers by itself.
+    Yields the SHA-256 (hex) of the listener's certificate, or '' if the port is not known in
+    advance. If a running daemon has the port, its listener is used.
     """
     host, port = parse_bind_address(bind_address)
     if not port:
@@ -64,17 +64,17 @@ async def _shown_here(host: str, port: int) -> str:
     try:
         chain, _ = await certificates_shown(host, port, SECONDS)
     except BlixardError:
-        return ""  # another program's: the daemon will say so when it listens there
+        return ""  # another program has the port; the daemon reports that when it tries to bind
     return _sha256(chain[0])
 
 
 async def why_not_reached(address: str, sha256: str) -> str:
-    """Why the host that shows this certificate is not who answers at an address; '' if it is."""
+    """Return why the host with this certificate does not respond at `address`; '' if it does."""
     return await _why_not(address, lambda chain: _sha256(chain[0]) == sha256)
 
 
 async def why_none_reached(members: Iterable[MemberAddress], ca_pem: str) -> str:
-    """Why no member can be reached from here, each with its reason; '' where one can.
+    """Return the reason for each unreachable member, or '' if any member is reachable.
 
     :param ca_pem: the certificate of the cluster's CA.
     """
@@ -83,11 +83,11 @@ async def why_none_reached(members: Iterable[MemberAddress], ca_pem: str) -> str
     def right(chain: list[bytes]) -> bool:
         return signed_by(x509.load_der_x509_certificate(chain[0]), ca)
 
-    asked = [member for member in members if not member.address.endswith(":0")]
-    found = await asyncio.gather(*(_why_not(one.address, right) for one in asked))
+    candidates = [member for member in members if not member.address.endswith(":0")]
+    found = await asyncio.gather(*(_why_not(member.address, right) for member in candidates))
     if not all(found):
         return ""
-    return "; ".join(f"{one.name}: {why}" for one, why in zip(asked, found, strict=True))
+    return "; ".join(f"{member.name}: {why}" for member, why in zip(candidates, found, strict=True))
 
 
 async def _why_not(address: str, right: Callable[[list[bytes]], bool]) -> str:
