@@ -1,4 +1,4 @@
-"""Decisions on addresses: which one each interface on network nat has. Pure."""
+"""Assigns IP addresses to interfaces on the nat network. Pure."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from blixard.state.levels import why_not_yet
 def complete(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> tuple[NicSpec, ...]:
-    """The wanted interfaces of a VM, each of which has its MAC, with their addresses.
+    """Return the requested interfaces, which already have MACs, with addresses assigned.
 
-    An interface that stays on nat keeps the address that it has. A new one gets one that no other
-    VM of the cluster has; where all are taken, one that is free on its node. Where that has none
-    either, its DHCP server decides.
+    An interface that stays on nat keeps its address. A new interface gets an address that is unused
+    in the cluster or, failing that, unused on its node. If the node has no free address either, the
+    node's DHCP server decides.
 
-    :param record: the VM as it is, None for a new one.
-    :raises BlixardError: why an interface cannot have the address that it was given.
+    :param record: the existing VM, or None for a new VM.
+    :raises BlixardError: if an interface cannot have the requested address.
     """
     uuid, have = ("", ()) if record is None else (record.uuid, record.spec.nics)
     had = {nic.mac: nic.address for nic in have if nic.network == NAT_NETWORK}
@@ -58,13 +58,13 @@ def drawn(
     *,
     nodes_own: bool = False,
 ) -> str | UnsetType:
-    """An address for an interface on nat; UNSET where there is none.
+    """Return a free address for an interface on nat, or UNSET if there is none.
 
-    It follows from the MAC, as that follows from the VM's name, so that a dry run shows the very
-    one.
+    The address is derived from the MAC, which is derived from the VM's name, so a dry run shows the
+    address that the real request gets.
 
-    :param taken: not to be given.
-    :param nodes_own: one that is free on the node will do, whoever has it elsewhere.
+    :param taken: addresses to exclude.
+    :param nodes_own: accept an address that is free on the node even if it is used elsewhere.
     """
     if state.level < ADDRESSES_LEVEL or not node.nat_subnet:
         return UNSET
@@ -83,7 +83,7 @@ def drawn(
 
 
 def _leased(state: ClusterState, node: str, uuid: str) -> set[str]:
-    """What guests of a node have that it gave an address of its own: they are to keep it."""
+    """Return the addresses that the node's DHCP server chose for other guests, which keep them."""
     return {
         address
         for vm in ClusterState.vms_on(state, node)
@@ -94,7 +94,7 @@ def _leased(state: ClusterState, node: str, uuid: str) -> set[str]:
 
 
 def _check(state: ClusterState, node: NodeRecord, uuid: str, address: str, field: str) -> None:
-    """Whether a VM can be given this address."""
+    """Raise BlixardError unless the VM can have this address."""
     if reason := why_not_yet(state, ADDRESSES_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
     if not node.nat_subnet:

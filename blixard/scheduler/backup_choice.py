@@ -52,7 +52,7 @@ def for_copy(
 
 
 def origin(backup: VmBackup, cluster_id: str) -> str:
-    """Say which VM a backup was taken of, and by which cluster if not by this one."""
+    """Describe the VM that a backup was taken of, and its cluster if that is a different one."""
     other = "" if backup.cluster_id == cluster_id else f" of cluster {backup.cluster_id}"
     return f"VM {backup.uuid}{other}"
 

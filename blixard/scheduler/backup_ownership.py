@@ -1,9 +1,9 @@
-"""The IDs of scheduled backups, and which backups belong to a schedule. Pure.
+"""Computes the IDs of scheduled backups, and decides which backups a schedule owns. Pure.
 
 A manifest records only the schedule's name, and a name can be reused. Version 0.10.0 rejects a
-manifest with an unknown field, and may share the store. So the schedule's UUID goes into the ID
-of the backup instead: the last six hex digits are a hash of that UUID, the VM's UUID and the
-rest of the ID.
+manifest with an unknown field, and may share the store. So the schedule's UUID goes into the ID of
+the backup instead: the last six hex digits are a hash of that UUID, the VM's UUID and the rest of
+the ID.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _TAG_DIGITS = 6
 
 
 def scheduled_backup_id(cluster_id: str, schedule: ScheduleRecord, run: RunRecord) -> str:
-    """The ID of the backup that an attempt takes. Every node computes the same ID."""
+    """Return the ID of the backup that an attempt takes. Every node computes the same ID."""
     if schedule.uuid is UNSET:
         return backup_id(run.began_ms, f"{cluster_id} {run.schedule} {run.uuid} {run.number}")
     time, _, digits = backup_id(run.began_ms, f"{schedule.uuid} {run.uuid}").rpartition("-")
@@ -29,7 +29,7 @@ def scheduled_backup_id(cluster_id: str, schedule: ScheduleRecord, run: RunRecor
 
 
 def took(cluster_id: str, schedule: ScheduleRecord, backup: VmBackup) -> bool:
-    """Whether this schedule of this cluster took the backup, so that its retention applies."""
+    """Return whether this cluster's schedule took the backup, so that its retention applies."""
     if (backup.schedule, backup.cluster_id) != (schedule.name, cluster_id):
         return False
     if schedule.tenant not in {"", backup.tenant}:

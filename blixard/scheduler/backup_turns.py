@@ -1,7 +1,7 @@
-"""When a schedule's backup of a VM is due. Pure.
+"""Computes when a scheduled backup of a VM is due. Pure.
 
-A VM owes the first turn after its last backup, and the next backup pays for all turns that have
-passed by then: a node that was off for a week takes one.
+A backup is due at the first scheduled time after the VM's last backup. One backup covers all missed
+times: a node that was off for a week takes a single backup.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from blixard.state.silence import why_unknown
 Zones = Callable[[str], tzinfo]
 
 RETRY_SECONDS = (5, 30, 120, 600, 1800, 3600)
-"""How long after the first failure it is tried again, after the second, and so on."""
+"""Delay before the retry after the first failure, the second failure, and so on."""
 PATIENCE_MS = 6 * 3600 * 1000
-"""A backup is overdue so long after its turn, or when the next turn comes."""
+"""A backup is overdue this long after its due time, or at the next scheduled time if sooner."""
 
 
 class Turn(NamedTuple):
-    """A backup that a node is to take from `from_ms` on, for the turn at `owed_ms`."""
+    """A backup that is due at `owed_ms` and that the node may start from `from_ms` on."""
 
     owed_ms: int
     from_ms: int
@@ -40,23 +40,23 @@ class Turn(NamedTuple):
 
 
 def next_turn(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> int:
-    """The first turn that is later than `after_ms`.
+    """Return the first scheduled time after `after_ms`.
 
-    When summer time skips a time of day, its turn comes as much later as the clocks jump. When a
-    time comes twice, the first one counts.
+    A time of day that daylight saving time skips is delayed by the length of the jump. A time that
+    occurs twice counts at its first occurrence.
     """
     spec = schedule.spec
     if every_ms := spec.every_seconds * 1000:
         return schedule.since_ms + ((after_ms - schedule.since_ms) // every_ms + 1) * every_ms
     today = datetime.fromtimestamp(after_ms // 1000, zone).date()
     turns: list[int] = []
-    # From yesterday, whose skipped time may fall into today; to the day after the first turn, which
-    # may come before one that is skipped.
+    # Start at yesterday, whose skipped time may be delayed into today. Continue for one day past
+    # the first match, because the next day's time may come before a delayed time.
     for day in (today + timedelta(days) for days in range(-1, 9)):
         was_found = bool(turns)
         if not spec.weekdays or WEEKDAYS[day.weekday()] in spec.weekdays:
             moments = (datetime.combine(day, time.fromisoformat(at), zone) for at in spec.at)
-            turns += (ms for one in moments if (ms := int(one.timestamp()) * 1000) > after_ms)
+            turns += (ms for moment in moments if (ms := int(moment.timestamp()) * 1000) > after_ms)
         if was_found:
             break
     return min(turns)
@@ -65,10 +65,10 @@ def next_turn(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> int:
 def owed_ms(
     schedule: ScheduleRecord, vm: VmRecord, run: RunRecord | None, now_ms: int, zone: tzinfo
 ) -> int:
-    """The first turn of which the VM has no backup, past or to come.
+    """Return the first scheduled time, past or future, for which the VM has no backup.
 
-    What is dated in the future was dated by a wrong clock, or is read by one. Nobody knows how old
-    it is then, so a backup is owed now.
+    A timestamp in the future means that the writer's or the reader's clock is wrong. The age of the
+    last backup is then unknown, so a backup is due now.
     """
     if run is None:
         after_ms = max(schedule.since_ms, vm.created_at_ms) - 1
@@ -82,19 +82,19 @@ def owed_ms(
 
 
 def retry_ms(schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, zone: tzinfo) -> int:
-    """When an attempt that failed is made again: at the next turn at the latest. 0 for no wait."""
+    """Return when to retry a failure, at the next scheduled time at the latest; 0 for no wait."""
     if run is None or not run.failures or _in_future(run.ended_ms, now_ms):
         return 0
-    if run.ended_ms < schedule.since_ms <= now_ms:  # it was changed since, perhaps mended
+    if run.ended_ms < schedule.since_ms <= now_ms:  # the schedule was edited, perhaps fixed
         return 0
     seconds = RETRY_SECONDS[min(run.failures, len(RETRY_SECONDS)) - 1]
     return min(run.ended_ms + seconds * 1000, next_turn(schedule, run.ended_ms, zone))
 
 
 def turns_on(state: ClusterState, node: str, now_ms: int, zones: Zones) -> list[Turn]:
-    """The next backup of each schedule for each VM of a node, the longest owed first.
+    """Return each schedule's next backup for each VM of a node, earliest due time first.
 
-    Without those that are under way, and VMs that are on their way or not made yet.
+    Omits running backups, paused schedules, and VMs that are migrating or being created.
     """
     found = []
     vms = [vm for vm in state.vms_on(node) if _readable(vm)]
@@ -112,7 +112,7 @@ def turns_on(state: ClusterState, node: str, now_ms: int, zones: Zones) -> list[
 def standing(
     state: ClusterState, schedule: ScheduleRecord, now_ms: int, zone: tzinfo
 ) -> Iterator[ScheduledVm]:
-    """How a schedule stands with each of its VMs, and with the names that no VM has."""
+    """Yield the schedule's status for each of its VMs, and for listed names that match no VM."""
     vms = covered(state, schedule)
     yield from (_standing(state, schedule, vm, now_ms, zone) for vm in vms)
     for name in set(schedule.spec.vms) - {vm.name for vm in vms}:
@@ -126,18 +126,18 @@ def _standing(
     owed = 0 if paused else owed_ms(schedule, vm, run, now_ms, zone)
     late, away = 0 < owed <= now_ms, why_unknown(state, vm.node)
     if run is not None and not run.ended_ms and run.node == vm.node and not away:
-        stands = RunState.RUNNING
+        run_state = RunState.RUNNING
     elif paused:
-        stands = RunState.PAUSED
+        run_state = RunState.PAUSED
     elif run is not None and run.failures:
-        stands = RunState.FAILED
+        run_state = RunState.FAILED
     else:
-        stands = RunState.DUE if late else RunState.WAITING
-    retry = retry_ms(schedule, run, now_ms, zone) if stands is RunState.FAILED else 0
+        run_state = RunState.DUE if late else RunState.WAITING
+    retry = retry_ms(schedule, run, now_ms, zone) if run_state is RunState.FAILED else 0
     return ScheduledVm(
         name=vm.name,
         node=vm.node,
-        state=stands,
+        state=run_state,
         overdue=late and now_ms >= min(owed + PATIENCE_MS, next_turn(schedule, owed, zone)),
         due_at_ms=owed,
         backup="" if run is None else run.backup,

@@ -1,4 +1,4 @@
-"""Which VMs had better run elsewhere: few moves, and none where nodes are nearly even. Pure."""
+"""Selects the migrations that even out memory load, using as few as possible. Pure."""
 
 from __future__ import annotations
 
@@ -25,32 +25,31 @@ from blixard.state.capacity import load
 from blixard.state.cluster import ClusterState
 
 EVEN_PERCENT = 20
-"""Nodes that differ by less of their memory count as even: a move copies disks, too."""
+"""Nodes whose memory use differs by less are balanced enough: a migration also copies disks."""
 TARGETS = 3
-"""So many of the emptiest nodes are looked at for each VM."""
+"""Number of least loaded nodes that are considered as targets for each VM."""
 MOVES_MAX = 100
-"""So many moves are planned at a time: the load is another one by then."""
+"""Maximum migrations per plan. The load will have changed by the time they finish."""
 
 _ANYWHERE = PlacementSpec()
 
 
 class _Node(NamedTuple):
-    """How much of its memory guests take, in percent; how much they may in MiB. The emptiest comes
-    first.
-    """
+    """A node's memory use in percent and its capacity in MiB. Sorts least loaded first."""
 
     percent: float
     name: str
     most_mib: int
 
     def with_more(self, mib: int) -> float:
-        """How full it would be."""
+        """Return the memory use in percent after adding `mib`."""
         return self.percent + 100 * mib / self.most_mib
 
 
 class _Gain(NamedTuple):
-    """A move after which the fuller one of its two nodes is so full; the best comes first: one that
-    keeps the VM's replicas, one to the emptiest node, and then one that copies less.
+    """A candidate migration. `percent` is the higher memory use of its two nodes afterwards.
+
+    Sorts best first: by keeping the VM's replicas, `percent`, the target's load, then disk size.
     """
 
     drops_replica: bool
@@ -67,14 +66,13 @@ def plan_balance(
     barred: Mapping[str, Collection[str]] | None = None,
     stuck: Collection[str] = (),
 ) -> list[StepRecord]:
-    """The moves that help: first of VMs that do not keep their placement where they are, then from
-    the fullest nodes to the emptiest.
+    """Return migrations that fix placement violations, then those from full to empty nodes.
 
-    VMs with a home stay, and so do those that are off.
+    VMs that have a home node or are off are not migrated.
 
-    :param most: so many moves at most; 0: as many as help, up to `MOVES_MAX`.
-    :param barred: for VMs, by UUID, the nodes that policies forbid to the caller.
-    :param stuck: UUIDs of VMs that cannot move while they run.
+    :param most: maximum number of migrations; 0 for no limit other than `MOVES_MAX`.
+    :param barred: by VM UUID, the nodes that policies forbid to the caller.
+    :param stuck: UUIDs of VMs that cannot be live-migrated.
     """
     moves = islice(_moves(state, barred or {}, set(stuck)), min(most or MOVES_MAX, MOVES_MAX))
     return [
@@ -89,7 +87,7 @@ _Move = tuple[VmRecord, str, str]
 def _moves(
     state: ClusterState, barred: Mapping[str, Collection[str]], gone: set[str]
 ) -> Iterator[_Move]:
-    """VMs with their targets and the gain in words, each after the former ones have moved."""
+    """Yield each VM, its target and the reason, assuming that earlier migrations are done."""
     ruled = (vm for vm in state.vms_seen() if vm.spec.placement != _ANYWHERE)
     for vm in sorted(ruled, key=lambda vm: vm.name):
         if not _may_move(state, vm, gone) or not (why := why_elsewhere(state, vm)):
@@ -100,14 +98,16 @@ def _moves(
             state = vm_table.put(state, replace(vm, node=chosen.node))
             yield vm, chosen.node, f"{why}; it can on node {chosen.node}"
     if state.placement_rules.strategy is Strategy.LEAST_FREE:
-        return  # some nodes are to be full
+        return  # this strategy packs nodes on purpose
     nodes = sorted(_node(state, name) for name in state.nodes if _takes_part(state, name))
     while nodes and nodes[-1].percent - nodes[0].percent >= EVEN_PERCENT:
         fullest = nodes.pop()
-        emptier = [one for one in nodes[:TARGETS] if fullest.percent - one.percent >= EVEN_PERCENT]
+        emptier = [
+            node for node in nodes[:TARGETS] if fullest.percent - node.percent >= EVEN_PERCENT
+        ]
         best = _best(state, fullest, emptier, barred, gone)
         if best is None:
-            continue  # the others may still gain from each other
+            continue  # the remaining nodes may still be balanced among themselves
         vm, target = best
         mib = taken_of_host(vm).memory_mib
         gone.add(vm.uuid)
@@ -131,7 +131,7 @@ def _best(
     barred: Mapping[str, Collection[str]],
     gone: Collection[str],
 ) -> tuple[VmRecord, _Node] | None:
-    """The move away from a node that gains most, of those that nothing speaks against."""
+    """Return the best migration off `fullest` that has no objection, or None."""
     gains = []
     for vm in state.vms_on(fullest.name):
         if not _may_move(state, vm, gone):
@@ -153,7 +153,7 @@ def _best(
 
 
 def _may_move(state: ClusterState, vm: VmRecord, gone: Collection[str]) -> bool:
-    """Whether a VM is one that balancing may move: it runs, and has no home."""
+    """Return whether rebalancing may migrate the VM: it is on, settled and has no home node."""
     return (
         vm.home is UNSET
         and vm.moving is UNSET
@@ -169,6 +169,6 @@ def _takes_part(state: ClusterState, node: str) -> bool:
 
 
 def _node(state: ClusterState, name: str) -> _Node:
-    has = load(state, name)
-    most = has.most_memory_mib or 1
-    return _Node(100 * has.memory_mib / most, name, most)
+    usage = load(state, name)
+    most = usage.most_memory_mib or 1
+    return _Node(100 * usage.memory_mib / most, name, most)

@@ -1,6 +1,6 @@
-"""From a state and the wish that the load of its nodes be more even to a plan. Pure.
+"""Builds the operation that rebalances the cluster. Pure.
 
-Which moves help, :mod:`blixard.scheduler.balance` says.
+:mod:`blixard.scheduler.balance` selects the migrations.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from blixard.state.cluster import ClusterState
 
 
 def plan_balancing(state: ClusterState, terms: Terms, most: int = 0) -> Planned:
-    """How the load of the nodes becomes more even, with few moves. None where that needs none.
+    """Plan a rebalance with few migrations. The plan has no command if none are needed.
 
-    :param most: so many VMs move at most; 0: as many as help.
-    :raises BlixardError: while a node is away for service, whose VMs are to return.
+    :param most: maximum number of migrations; 0 for as many as help.
+    :raises BlixardError: while a node is drained for maintenance, because its VMs will return.
     """
     for node, cordon in sorted(state.cordons.items()):
         if cordon.operation is not UNSET:
             why = f"node {node} was drained, and its VMs are to return: balance once it takes VMs"
             raise BlixardError(Code.FAILED_PRECONDITION, why)
-    stuck = {uuid for uuid, one in terms.measured.items() if one.why_not_live}
+    stuck = {uuid for uuid, measured in terms.measured.items() if measured.why_not_live}
     steps = [
         replace(
             step,

@@ -1,4 +1,4 @@
-"""The machine type and the CPU that several hosts have in common. Pure."""
+"""Computes the CPU baseline: the machine type and CPU that several hosts have in common. Pure."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import GuestCpu
 
 _LOST_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
-"""Features that hosts have lost by updates: TSX by microcode, MPX by Linux 5.6. A guest that was
-started with one could not go to a host that was updated earlier."""
+"""Features that updates have removed from hosts: TSX by microcode, MPX by Linux 5.6. A guest
+started with such a feature could not migrate to a host that is already updated.
+"""
 
 _NESTED_VIRTUALIZATION = frozenset(
     {
         *("vmx", "svm"),
-        # What AMD's SVM can do (CPUID 0x8000000A); Intel's `vmx-*` are never listed for a host.
+        # AMD SVM features (CPUID 0x8000000A); Intel's `vmx-*` are never listed for a host.
         *("npt", "lbrv", "svm-lock", "nrip-save", "tsc-scale", "vmcb-clean", "flushbyasid"),
         *("decodeassists", "pause-filter", "pfthreshold", "avic", "v-vmsave-vmload", "vgif"),
         *("x2avic", "vnmi", "svme-addr-chk"),
@@ -33,24 +34,24 @@ _MACHINE = re.compile(r"pc-q35-([0-9]+)\.([0-9]+)")
 
 
 def machine_version(machine: str) -> tuple[int, int]:
-    """The version in a machine type of QEMU's own; (0, 0) for a distribution's, or another kind."""
+    """Return the version of an upstream q35 machine type; (0, 0) for any other machine type."""
     found = _MACHINE.fullmatch(machine)
     return (0, 0) if found is None else (int(found[1]), int(found[2]))
 
 
 def common_machine(hosts: Iterable[Iterable[str]]) -> str:
-    """The newest machine type that all hosts have; '' where there is none."""
+    """Return the newest machine type that all hosts have, or '' if there is none."""
     first, *others = (frozenset(machines) for machines in hosts)
     newest = max(first.intersection(*others), key=machine_version, default="")
     return newest if machine_version(newest) > (0, 0) else ""
 
 
 def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
-    """The CPU with the most features that guests can have on each of the hosts, which are of one
-    vendor. None where their libvirts know no common model.
+    """Return the CPU with the most features that all hosts, which share a vendor, can provide.
 
-    It is described by the model of one of the hosts: the one that takes the fewest words. So a
-    guest takes its CPU for what most of it is, and chooses its workarounds by that.
+    Returns None if the hosts' libvirt versions know no common model. The result uses the host model
+    that needs the fewest added and removed features, so that a guest detects the closest model and
+    selects the right workarounds.
     """
     common = frozenset(hosts[0].features).intersection(*(host.features for host in hosts))
     common -= TAKEN_AWAY
@@ -71,10 +72,10 @@ def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
 
 
 def _described(hosts: Sequence[HostCpu], wanted: frozenset[str]) -> GuestCpu:
-    """How the wanted features differ from the model that these hosts have.
+    """Describe the wanted features as additions to and removals from these hosts' model.
 
-    What a model has follows from how a host differs from it. Where two versions of libvirt do not
-    agree on that, it is said.
+    A model's features are inferred from how each host differs from the model. A feature on which
+    two libvirt versions disagree is listed explicitly.
     """
     first, *others = (
         frozenset(host.features) - frozenset(host.added) | frozenset(host.missing) for host in hosts

@@ -1,4 +1,4 @@
-"""A VM that begins as a copy of another one's disks. Pure."""
+"""Plans a clone: a new VM that starts with a copy of another VM's disks. Pure."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from blixard.state.snapshots import find
 
 
 def create(state: ClusterState, wish: Wish) -> Plan:
-    """A new VM that is as its source, but for what the wish gives, and has its own identity.
+    """Plan a VM with its own identity that inherits every field that the request does not set.
 
-    :raises BlixardError: why the source cannot be copied, or the copy not be as wished.
+    :raises BlixardError: if the source cannot be cloned or the request cannot be met.
     """
     source = state.vm(wish.clone_of)
     if source is None:
@@ -44,7 +44,7 @@ def create(state: ClusterState, wish: Wish) -> Plan:
         tenant=wish.tenant or source.owner,
     )
     outline = new_vm.outlined(state, filled)
-    made = new_vm.create(state, filled, outline, source.node)  # its disk is copied where it is
+    made = new_vm.create(state, filled, outline, source.node)  # disks are copied on the same node
     assert isinstance(made.body, c.CreateVm)
     vm = made.body.vm
     text = vm.spec.network_config
@@ -58,7 +58,7 @@ def create(state: ClusterState, wish: Wish) -> Plan:
         clone_of=source.uuid,
         cloning=cloning,
         platform=source.platform or vm.platform,
-        # The source's box, which opens for the source alone: who proposes this seals it anew.
+        # Encrypted for the source VM only: the proposer re-encrypts it for the clone.
         sealed_user_data=source.sealed_user_data if inherits else UNSET,
     )
     return Plan(
@@ -76,7 +76,7 @@ def create(state: ClusterState, wish: Wish) -> Plan:
 def _cloning(
     state: ClusterState, source: VmRecord, wish: Wish, copies: dict[str, str]
 ) -> Cloning | UnsetType:
-    """How the disks are copied; UNSET where a copy of one file does it, as on every version."""
+    """Return how to copy the disks; UNSET if the single-file copy of older versions suffices."""
     if source.moving is not UNSET:
         raise BlixardError(Code.FAILED_PRECONDITION, why_busy(state, source), field="clone_of")
     not_plain = why_not_copied(source)
@@ -86,7 +86,7 @@ def _cloning(
         reason = f"{not_plain}; for now, since {not_yet}" if not wish.from_snapshot else not_yet
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     if wish.from_snapshot and find(source, wish.from_snapshot) is None:
-        names = ", ".join(one.name for one in source.kept_snapshots) or "none"
+        names = ", ".join(snapshot.name for snapshot in source.kept_snapshots) or "none"
         message = f"VM {source.name} has no snapshot {wish.from_snapshot} (snapshots: {names})"
         raise BlixardError(Code.NOT_FOUND, message, field="from_snapshot")
     cloning = Cloning(snapshot=wish.from_snapshot, volumes=copies)
@@ -96,9 +96,9 @@ def _cloning(
 
 
 def copy_name(volume: str, source: str, clone: str) -> str:
-    """What the copy of a volume is called: ``data-web2``, and ``web2-data`` for ``web1-data``.
+    """Return the name of a volume's copy: ``data-web2``, or ``web2-data`` for ``web1-data``.
 
-    Guests tell volumes apart by how their names begin, so nothing is put in front.
+    Guests distinguish volumes by the start of their names, so no prefix is added.
     """
     if f"{volume}-".startswith(f"{source}-"):
         return clone + volume.removeprefix(source)
@@ -108,9 +108,9 @@ def copy_name(volume: str, source: str, clone: str) -> str:
 def _disks(
     state: ClusterState, source: VmRecord, wish: Wish
 ) -> tuple[tuple[DiskSpec, ...], dict[str, str]]:
-    """The volumes of a clone, and of those that are copies the names of the source's.
+    """Return the clone's disks, and a map from each copied volume to its source volume.
 
-    Where the wish lists them, a new one that has the name of a copy is that copy.
+    If the request lists disks, a new volume with the name of a copy becomes that copy.
     """
     originals = {
         copy_name(disk.volume, source.name, wish.spec.name): disk for disk in source.spec.disks
@@ -157,7 +157,7 @@ def _check_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, .
 
 
 def _unquiet(source: VmRecord, wish: Wish) -> tuple[str, ...]:
-    """A warning where the copy lacks what the guest had not written out."""
+    """Return a warning if the clone's disks will only be crash-consistent."""
     if snapshot := find(source, wish.from_snapshot):
         why = f"snapshot {snapshot.name} is of a guest that was on" if snapshot.memory else ""
     elif source.state in OFF:
@@ -170,7 +170,7 @@ def _unquiet(source: VmRecord, wish: Wish) -> tuple[str, ...]:
 
 
 def _inherited(source: VmRecord, wish: Wish) -> VmSpec:
-    """The complete wish of a clone: what is not given is the source's."""
+    """Return the clone's complete spec, with unset fields taken from the source."""
     _check_image(source, wish)
     spec = source.spec
     for name in wish.given:
@@ -178,12 +178,12 @@ def _inherited(source: VmRecord, wish: Wish) -> VmSpec:
         default = BY_NAME[name].default
         spec = replace(spec, **{name: default if default is not None and not value else value})
     if "nics" not in wish.given:
-        # Its own addresses: two cards with one address would disturb each other.
+        # Assign new addresses: two NICs with the same address would conflict.
         spec = replace(spec, nics=nics.anew(spec.nics))
     return replace(
         spec,
         name=wish.spec.name,
-        # By content: the name that it once had may be another's by now.
+        # Refer to the image by hash: its former name may now belong to another image.
         image=f"sha256:{source.image_sha256}",
         cdrom=spec.cdrom if "cdrom" in wish.given else _disc(source),
         hostname=spec.hostname if "hostname" in wish.given else "",

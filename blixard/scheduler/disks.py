@@ -1,4 +1,4 @@
-"""Decisions on volumes: what the disks and the disc of a VM mean, and a volume's own. Pure."""
+"""Resolves a VM's volumes, CD-ROMs and images, and plans changes to volumes. Pure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from blixard.state.image_sources import sources_of_image
 
 @dataclass(frozen=True)
 class Media:
-    """A spec whose disks and disc are looked up, and what its command carries beside it."""
+    """A spec with its disks and CD-ROMs resolved, the volumes to create, and the ISO hashes."""
 
     spec: VmSpec
     fresh: tuple[VolumeRecord, ...]
@@ -31,7 +31,7 @@ class Media:
 
 @dataclass(frozen=True)
 class VolumePlan:
-    """The command (None: nothing to do), the volume before and after, the steps in words."""
+    """The command (None: nothing to do), the volume before and after, and the actions as text."""
 
     body: c.Body | None
     before: VolumeRecord | None = None
@@ -42,11 +42,11 @@ class VolumePlan:
 def media(
     state: ClusterState, spec: VmSpec, record: VmRecord | None, *, node: str, tenant: str
 ) -> Media:
-    """Look up the disks and the disc of a spec for a VM of `node`.
+    """Resolve the disks and CD-ROMs of a spec for a VM on `node`.
 
-    :param record: the VM as it is; None for a new one.
-    :param tenant: the VM's.
-    :raises BlixardError: naming the disk, or the disc, that the VM cannot have.
+    :param record: the existing VM, or None for a new VM.
+    :param tenant: the VM's tenant.
+    :raises BlixardError: naming the disk or CD-ROM that the VM cannot have.
     """
     holders = state.volume_holders() if spec.disks else {}
     disks, fresh = [], []
@@ -73,12 +73,12 @@ def media(
 
 
 def _new(name: str, size_mib: int, node: str) -> VolumeRecord:
-    """A volume that is to be made; who proposes it draws its UUID."""
+    """Return the record of a volume to create. The proposer generates the UUID."""
     return VolumeRecord(name=name, uuid="", node=node, size_mib=size_mib)
 
 
 def same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
-    """Whether a reference is another way to say what is in a drive, by its field of the spec."""
+    """Return whether `reference` names the image that is in `drive`, a field of the spec."""
     disc, content = _in_drive(record, drive)
     if not content or not reference:
         return not reference and not disc
@@ -90,7 +90,7 @@ def same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
 
 
 def _in_drive(record: VmRecord, drive: str) -> tuple[str, str]:
-    """The disc by name and version, and its content; both empty without one."""
+    """Return the name and version of the drive's image, and its hash; both '' if it is empty."""
     return getattr(record.spec, drive), getattr(record, f"{drive}_sha256") or ""
 
 
@@ -102,9 +102,9 @@ def plan_volume(
     absent: bool = False,
     node: str,
 ) -> VolumePlan:
-    """What brings a volume to a declared state.
+    """Plan the change that brings a volume to its desired state.
 
-    :raises BlixardError: where that cannot be; the field concerned is named.
+    :raises BlixardError: if that is impossible; the error names the field.
     """
     volume = state.volumes.get(name)
     if absent:
@@ -167,7 +167,7 @@ def _check_growth(volume: VolumeRecord, size_mib: int, field: str) -> None:
 
 
 def _sized(disk: DiskSpec, volume: VolumeRecord, field: str) -> DiskSpec:
-    """The disk with the size that its volume then has."""
+    """Return the disk with the size that its volume will have."""
     if disk.size_mib:
         _check_growth(volume, disk.size_mib, field)
     return replace(disk, size_mib=disk.size_mib or volume.size_mib)
@@ -176,7 +176,7 @@ def _sized(disk: DiskSpec, volume: VolumeRecord, field: str) -> DiskSpec:
 def _disc(
     state: ClusterState, spec: VmSpec, record: VmRecord | None, node: str, tenant: str, drive: str
 ) -> tuple[VmSpec, str]:
-    """The spec with the disc of a drive by name and version, and the disc's content."""
+    """Return the spec with the drive's image resolved to name and version, and its hash."""
     reference, field = getattr(spec, drive), f"spec.{drive}"
     if not reference:
         return spec, ""
@@ -195,19 +195,23 @@ def _disc(
 
 
 def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:
-    """Why a node cannot get an image from others, as a part of a sentence; '' where it can."""
-    sources = {one for one in sources_of_image(state, image) if one != node and one in state.nodes}
+    """Return a sentence fragment on why a node cannot fetch an image; '' if it can."""
+    sources = {
+        source
+        for source in sources_of_image(state, image)
+        if source != node and source in state.nodes
+    }
     if state.level < c.PLACING_LEVEL or not sources:
         return "no other node can give it"
     if node in state.nodes and not state.nodes[node].shares_images:
         return "p2p.enable_image_sharing is false there"
-    if not any(state.nodes[one].shares_images for one in sources):
+    if not any(state.nodes[source].shares_images for source in sources):
         return f"p2p.enable_image_sharing is false on {', '.join(sorted(sources))}"
     return ""
 
 
 def check_at_hand(state: ClusterState, image: ImageRecord, node: str, field: str) -> None:
-    """Whether a node has an image, or can fetch it. :raises BlixardError: FAILED_PRECONDITION."""
+    """Check that a node has or can fetch an image. :raises BlixardError: FAILED_PRECONDITION."""
     if node in image.sources or node in sources_of_image(state, image):  # the first is cheaper
         return
     if not (reason := why_not_fetched(state, image, node)):
@@ -228,12 +232,14 @@ def check_at_hand(state: ClusterState, image: ImageRecord, node: str, field: str
 
 
 def check_unmoved(state: ClusterState, record: VmRecord, reference: str) -> None:
-    """Before feature level 8 an image's name could come to stand for another content under its VMs.
+    """Check that the VM's image name still has its original content.
 
-    :raises BlixardError: FAILED_PRECONDITION where `reference` names one that did.
+    Before feature level 8, a name could be bound to other content while VMs used it.
+
+    :raises BlixardError: FAILED_PRECONDITION if `reference` is the VM's image and was rebound.
     """
-    there = state.images.get(reference)
-    if reference == record.image and there is not None and there.sha256 != record.image_sha256:
+    image = state.images.get(reference)
+    if reference == record.image and image is not None and image.sha256 != record.image_sha256:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {record.name} was made when image {reference} had another content (sha256 "
@@ -243,10 +249,10 @@ def check_unmoved(state: ClusterState, record: VmRecord, reference: str) -> None
 
 
 def find_image(state: ClusterState, reference: str, field: str, tenant: str) -> ImageRecord:
-    """The image that a reference means now for a VM of a tenant ('': one that is not known yet).
+    """Resolve an image reference for a VM of `tenant` ('' if the tenant is not known yet).
 
-    Without a version that is the newest one of the tenant's own and the shared ones: who sees all
-    tenants would have another one's bytes boot otherwise.
+    A reference without a version means the newest of the tenant's own and the shared images.
+    Otherwise a caller who sees all tenants could boot another tenant's image by accident.
 
     :raises BlixardError: NOT_FOUND.
     """

@@ -1,4 +1,4 @@
-"""From a state and the wish to empty a node to the plan for its VMs. Pure."""
+"""Plans the migrations that drain a node. Pure."""
 
 from __future__ import annotations
 
@@ -30,15 +30,17 @@ from blixard.state.silence import why_unknown
 
 
 def leaving(state: ClusterState, node: str, *, all_vms: bool = False) -> list[VmRecord]:
-    """The VMs that a drain moves away, those on their way to the node among them, as they will be
-    then: the largest first, since they are the hardest to place, and those that do not return.
+    """Return the VMs that a drain migrates, in settled form, including incoming VMs.
 
-    :param all_vms: those that are off, too.
+    The largest VMs come first because they are hardest to place; among equals, VMs without a home
+    node come first.
+
+    :param all_vms: include VMs that are off.
     """
     coming = [
-        state.vms[one.vm]
-        for one in state.operations.values()
-        if not one.ended and one.target == node and one.vm in state.vms
+        state.vms[migration.vm]
+        for migration in state.operations.values()
+        if not migration.ended and migration.target == node and migration.vm in state.vms
     ]
     found = {vm.uuid: vm for vm in (*state.vms_on(node), *coming) if not vm.deleting}
     gone = (at_rest(vm) for vm in found.values() if all_vms or is_on(vm))
@@ -54,9 +56,9 @@ def plan_drain(
     all_vms: bool = False,
     reason: str = "",
 ) -> Planned:
-    """How a node is emptied. It is cordoned, and no more, where no VM is to go.
+    """Plan the drain of a node. If no VM has to leave, the node is only cordoned.
 
-    :raises BlixardError: where a VM cannot go and `unmovable` is REFUSE: why, for each.
+    :raises BlixardError: with the reasons, if a VM cannot migrate and `unmovable` is REFUSE.
     """
     check_node(state, node)
     if why := why_unknown(state, node):
@@ -65,8 +67,8 @@ def plan_drain(
     vms = leaving(state, node, all_vms=all_vms)
     remains = (*_of_those_off(state, node, all_vms), *replica_warnings.on_cordon(state, node))
     if not vms:
-        there = node in state.cordons
-        return Planned(None if there else c.CordonNode(node=node, reason=reason), remains)
+        cordoned = node in state.cordons
+        return Planned(None if cordoned else c.CordonNode(node=node, reason=reason), remains)
     now, steps, stuck = supposed(state, vms, emptied=node), [], []
     for vm in vms:
         now = with_vm_on(now, vm, node)
@@ -78,14 +80,14 @@ def plan_drain(
         steps.append(step)
     if stuck and unmovable is Unmovable.REFUSE:
         raise _refused(node, stuck)
-    one = operation(OperationKind.DRAIN_NODE, steps, terms, unmovable)
+    drain = operation(OperationKind.DRAIN_NODE, steps, terms, unmovable)
     notes = (*remains, *replica_warnings.on_plan(state, steps), *_without_one_more(now, node))
-    one = replace(one, source=node, message=reason, notes=notes)
-    return Planned(c.BeginPlan(operation=one), notes)
+    drain = replace(drain, source=node, message=reason, notes=notes)
+    return Planned(c.BeginPlan(operation=drain), notes)
 
 
 def _about(vm: VmRecord, error: BlixardError) -> str:
-    """Why a VM cannot move, with its name: all nodes may have the same reason, without it."""
+    """Return the error message with the VM's name, which a reason common to all nodes lacks."""
     has_name = f"VM {vm.name} " in f"{error.message} "
     return error.message if has_name else f"VM {vm.name}: {error.message}"
 
@@ -107,16 +109,16 @@ def _of_those_off(state: ClusterState, node: str, all_vms: bool) -> Iterator[str
 
 
 def _without_one_more(after: ClusterState, node: str) -> Iterator[str]:
-    """A warning where the VMs of one more node would find no room while this one is away.
+    """Yield a warning if the VMs of a second node would not fit while this node is drained.
 
-    It goes by the sums of memory: whether each VM fits is known when it has to.
+    The estimate compares memory totals; it does not check that each VM fits.
     """
-    others = [one for one in after.nodes if one != node and one not in after.cordons]
+    others = [name for name in after.nodes if name != node and name not in after.cordons]
     if len(others) < 2:
-        return  # everybody knows that
-    loads = {one: load(after, one) for one in others}
-    free = {one: max(0, has.most_memory_mib - has.memory_mib) for one, has in loads.items()}
-    fullest = max(others, key=lambda one: (loads[one].memory_mib + free[one], one))
+        return  # obvious with a single remaining node
+    loads = {name: load(after, name) for name in others}
+    free = {name: max(0, usage.most_memory_mib - usage.memory_mib) for name, usage in loads.items()}
+    fullest = max(others, key=lambda name: (loads[name].memory_mib + free[name], name))
     taken_mib, left_mib = loads[fullest].memory_mib, sum(free.values()) - free[fullest]
     if taken_mib > left_mib:
         yield (

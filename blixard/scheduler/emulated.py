@@ -1,4 +1,4 @@
-"""What guests risk that QEMU emulates, in the place of KVM. Pure."""
+"""Warns about live migration of guests that QEMU emulates without KVM. Pure."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from blixard.model.record import NodeRecord
 EMULATOR = "tcg"
 _QEMU = re.compile(r"QEMU ([0-9]+)\.")
 _MENDED_IN = 9
-"""QEMU 9.0 tells each write of an emulated guest from what it has sent already."""
+"""QEMU 9.0 is the first version that tracks every write of an emulated guest in a migration."""
 
 
 def may_lose_writes(node: NodeRecord) -> str:
-    """That a guest of this node can be damaged when it moves while it runs, in words; '' for none.
+    """Return a warning if live migration from this node can corrupt a guest, else ''.
 
-    Its kernel may find another one's stack then, and stops.
+    After a lost write, the guest kernel may find the wrong stack and halt.
     """
     found = _QEMU.search(node.hypervisor)
     if node.accelerator != EMULATOR or found is None or int(found[1]) >= _MENDED_IN:

@@ -1,4 +1,4 @@
-"""The decision that an existing VM goes to another tenant. Pure."""
+"""Plans the transfer of an existing VM to another tenant. Pure."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from blixard.state.levels import why_not_yet
 
 
 class Handover(NamedTuple):
-    """What becomes of the VM's things, in words."""
+    """The actions and warnings of a tenant transfer, as text."""
 
     actions: tuple[str, ...]
     warnings: tuple[str, ...]
 
 
 def handed_over(state: ClusterState, record: VmRecord, new: Media, tenant: str) -> Handover:
-    """What goes along and what stays.
+    """Describe which volumes and images move with the VM and which stay.
 
-    :param new: the VM's spec from then on.
-    :raises BlixardError: why the VM cannot go to that tenant now.
+    :param new: the VM's spec after the transfer.
+    :raises BlixardError: if the VM cannot be transferred to that tenant now.
     """
     if reason := why_not_yet(state, c.TEAMS_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")

@@ -1,4 +1,4 @@
-"""Decisions on a VM's hardware: what a kind of guest gets, and what goes together. Pure."""
+"""Applies guest OS presets to a VM's hardware and checks hardware combinations. Pure."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ PRESETS: Mapping[GuestOs, Mapping[str, object]] = {
     GuestOs.WINDOWS_SERVER: _WINDOWS,
     GuestOs.WINDOWS_11: {**_WINDOWS, "tpm": True, "secure_boot": True},
 }
-"""What a new VM of a kind has in place of the defaults, which suit Linux."""
+"""Per guest OS, the values that replace the defaults, which suit Linux."""
 
 
 def preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
-    """A new VM's spec with what its kind of guest needs, wherever nothing else is given."""
-    values = {name: one for name, one in PRESETS.get(spec.os, {}).items() if name not in given}
+    """Return a new VM's spec with the guest OS preset applied to fields that were not given."""
+    values = {name: value for name, value in PRESETS.get(spec.os, {}).items() if name not in given}
     if "firmware" not in given and spec.secure_boot:
         values["firmware"] = Firmware.UEFI
     if "firmware" in given and spec.firmware is Firmware.BIOS:
@@ -41,7 +41,7 @@ def preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
 
 
 def check(spec: VmSpec) -> None:
-    """Whether the parts go together. :raises BlixardError: INVALID_ARGUMENT."""
+    """Check that the devices are compatible. :raises BlixardError: INVALID_ARGUMENT."""
     if spec.secure_boot and spec.firmware is not Firmware.UEFI:
         raise invalid("spec.secure_boot", "needs firmware uefi: give that, or turn secure_boot off")
     for place, disk in enumerate(spec.disks):
@@ -53,9 +53,9 @@ def check(spec: VmSpec) -> None:
 
 
 def check_change(record: VmRecord, spec: VmSpec, *, runs_on: bool) -> None:
-    """Whether a VM can get the hardware of `spec`.
+    """Check that an existing VM can change to the hardware of `spec`.
 
-    :param runs_on: its guest is on, and stays so.
+    :param runs_on: whether the guest is on and stays on.
     :raises BlixardError: FAILED_PRECONDITION.
     """
     had = record.spec
@@ -69,7 +69,7 @@ def check_change(record: VmRecord, spec: VmSpec, *, runs_on: bool) -> None:
         raise _refused(
             "tpm", f"VM {record.name} has snapshots, which would hold no TPM: delete them first"
         )
-    plugged = {one.volume for one in had.disks} != {one.volume for one in spec.disks}
+    plugged = {disk.volume for disk in had.disks} != {disk.volume for disk in spec.disks}
     if plugged and runs_on and had.disk_bus is spec.disk_bus is DiskBus.SATA:
         raise _refused(
             "disks", f"SATA disks are not plugged while a guest runs: stop {record.name} first"
@@ -77,7 +77,7 @@ def check_change(record: VmRecord, spec: VmSpec, *, runs_on: bool) -> None:
 
 
 def check_clone(source: VmRecord, given: frozenset[str]) -> None:
-    """A TPM is a machine's identity: a clone never gets it, and has to say that it knows.
+    """Require an explicit ``tpm`` value: a TPM is a VM's identity and is never cloned.
 
     :raises BlixardError: FAILED_PRECONDITION.
     """

@@ -1,4 +1,4 @@
-"""What a move that has not begun will take, as far as the state knows it. Pure."""
+"""Estimates the duration of a migration from the cluster state before it starts. Pure."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ from blixard.state.image_sources import sources_of
 SAMPLES = 5
 """The fixed cost of a migration is estimated from this many earlier ones."""
 OVERHEAD_SECONDS_MAX = 30.0
-"""A migration that took longer than this beside its copying has waited for something."""
+"""Cap on the time outside copying. A migration that took longer was waiting for something."""
 
 
 class Expected(NamedTuple):
-    """A rate, and the seconds in all; 0 where nobody knows."""
+    """The estimated rate and total duration; 0 if unknown."""
 
     bytes_per_second: int = 0
     seconds: int = 0
 
 
-def memory_bytes(state: ClusterState, one: OperationRecord) -> int:
-    """What of a guest's memory goes along, at most."""
-    vm = state.vms.get(one.vm)
-    return taken(vm).memory_mib * MIB if vm and one.way is MigrationWay.LIVE else 0
+def memory_bytes(state: ClusterState, operation: OperationRecord) -> int:
+    """Return the maximum amount of guest memory that the migration transfers."""
+    vm = state.vms.get(operation.vm)
+    return taken(vm).memory_mib * MIB if vm and operation.way is MigrationWay.LIVE else 0
 
 
-def expected(state: ClusterState, one: OperationRecord, total_bytes: int) -> Expected:
-    """How a move of so many bytes will go, by the last one that went, best between its nodes."""
-    limit = one.mib_per_second * MIB
-    ends = {one.source, one.target}
+def expected(state: ClusterState, operation: OperationRecord, total_bytes: int) -> Expected:
+    """Estimate from the latest completed migration, preferably between the same two nodes."""
+    limit = operation.mib_per_second * MIB
+    ends = {operation.source, operation.target}
     earlier = sorted(
         filter(_tells, state.operations.values()),
         key=lambda old: ({old.source, old.target} == ends, old.since_ms),
@@ -52,9 +52,9 @@ def expected(state: ClusterState, one: OperationRecord, total_bytes: int) -> Exp
 
 
 def _overhead_seconds(old: OperationRecord) -> float:
-    """The time that a completed migration took beside its copying, for example to start QEMU.
+    """Return the time that a completed migration spent outside copying, as in starting QEMU.
 
-    Time in the queue and failed attempts say nothing about the next migration. Records from before
+    Time in the queue and failed attempts do not predict the next migration. Records from before
     INTEGRITY_LEVEL include them, so the result is also capped.
     """
     took = (old.since_ms - (old.sent_at_ms or old.created_at_ms)) / 1000
@@ -62,22 +62,22 @@ def _overhead_seconds(old: OperationRecord) -> float:
     return min(max(0.0, took - copying), OVERHEAD_SECONDS_MAX)
 
 
-def fetched_first(state: ClusterState, one: OperationRecord) -> tuple[str, ...]:
-    """The images that the target has to fetch before, in words."""
+def fetched_first(state: ClusterState, operation: OperationRecord) -> tuple[str, ...]:
+    """Return a note for each image that the target must fetch first."""
     return tuple(
-        f"{one.target} fetches the image {image.key} first ({format_bytes(image.size_bytes)})"
-        for image in _lacking(state, one)
+        f"{operation.target} fetches the image {image.key} first ({format_bytes(image.size_bytes)})"
+        for image in _lacking(state, operation)
     )
 
 
-def _lacking(state: ClusterState, one: OperationRecord) -> Iterator[ImageRecord]:
-    vm = state.vms.get(one.vm)
+def _lacking(state: ClusterState, operation: OperationRecord) -> Iterator[ImageRecord]:
+    vm = state.vms.get(operation.vm)
     for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images) if vm else ():
         image = state.image_by_content(sha256)
-        if image is not None and one.target not in sources_of(state, sha256):
+        if image is not None and operation.target not in sources_of(state, sha256):
             yield image
 
 
 def _tells(old: OperationRecord) -> bool:
-    """Whether a move shows how fast another one will be."""
+    """Return whether a past migration provides a usable transfer rate."""
     return old.state is OperationState.COMPLETED and old.progress.bytes_per_second > 0

@@ -1,4 +1,4 @@
-"""From a state and the wish to move a VM to the operation that does it. Pure."""
+"""Plans the migration of one VM. Pure."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from blixard.state.silence import why_unknown
 
 @dataclass(frozen=True, kw_only=True)
 class Move:
-    """What a caller wants of a VM that is to go elsewhere.
+    """A migration request.
 
-    `target` '' stands for the node where it fits best, which is none of `barred`. `live`: it has to
-    run on; `offline`: a guest that runs is shut down for it. `force` overrides what is inadvisable.
-    `part_of` is the operation with several VMs that the move belongs to.
+    An empty `target` selects the best node that is not in `barred`. `live` requires that the guest
+    keeps running; `offline` shuts a running guest down for the migration. `force` overrides soft
+    objections. `part_of` is the ID of the multi-VM operation that the migration belongs to.
     """
 
     vm: str
@@ -49,14 +49,14 @@ class Move:
 
 
 def plan_move(state: ClusterState, move: Move) -> c.BeginMigration:
-    """The command that begins the move. The operation in it has no id yet.
+    """Return the command that starts the migration. Its operation has no ID yet.
 
-    :raises BlixardError: why it cannot be; the field concerned is named.
+    :raises BlixardError: if the migration is impossible; the error names the field.
     """
     vm = state.vm(move.vm)
     if vm is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {move.vm}", field="vm_name")
-    if reason := why_not_yet(state, c.MOVING_LEVEL):  # else it is about what old members do not say
+    if reason := why_not_yet(state, c.MOVING_LEVEL):  # first: old nodes omit facts used below
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
     way = _way(vm, move)
     going = going_with(state, move.part_of)
@@ -81,7 +81,7 @@ def plan_move(state: ClusterState, move: Move) -> c.BeginMigration:
 
 
 def _notes(state: ClusterState, vm: VmRecord, target: str, way: MigrationWay) -> Iterator[str]:
-    """What follows from the move."""
+    """Yield notes on the side effects of the migration."""
     yield from _networks(state, vm, target, way).notes
     yield from replica_warnings.on_migration(vm, target)
     if way is MigrationWay.LIVE and (risk := may_lose_writes(state.nodes[vm.node])):
@@ -89,7 +89,7 @@ def _notes(state: ClusterState, vm: VmRecord, target: str, way: MigrationWay) ->
 
 
 def _way(vm: VmRecord, move: Move) -> MigrationWay:
-    """How the VM goes. :raises BlixardError: where it cannot go so as things are."""
+    """Return the kind of migration. :raises BlixardError: if the VM's state does not allow it."""
     if not vm.settled:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -126,11 +126,12 @@ def choose_target(
     going: Collection[str] = (),
     every: bool = False,
 ) -> Choice[tuple[str, ...]]:
-    """The other node where a VM fits best, and what is overridden for that.
+    """Choose the best other node for a VM, and list the objections that were overridden.
 
-    :param way: how it is to get there.
-    :param force: whether to override what is only inadvisable.
-    The others are as for :func:`blixard.scheduler.placement.choose`.
+    For the remaining parameters, see :func:`blixard.scheduler.placement.choose`.
+
+    :param way: the kind of migration.
+    :param force: whether to override soft objections.
     """
 
     def judge(node: str) -> tuple[str, ...]:
@@ -142,7 +143,7 @@ def choose_target(
 def _target(
     state: ClusterState, vm: VmRecord, move: Move, way: MigrationWay, going: Collection[str]
 ) -> tuple[str, tuple[str, ...]]:
-    """Where it goes, and what was overridden for that. :raises BlixardError: why it cannot."""
+    """Return the target and the overridden objections. :raises BlixardError: if there is none."""
     if move.target:
         if move.target not in state.nodes:
             known = ", ".join(sorted(state.nodes))
@@ -157,13 +158,15 @@ def _target(
 
 
 def _accepted(found: Iterable[Objection], *, force: bool) -> tuple[str, ...]:
-    """What is overridden. :raises BlixardError: for what is not."""
+    """Return notes on overridden objections. :raises BlixardError: for any other objection."""
     overridden = []
-    for one in found:
-        if one.grave or not force:
-            insist = "" if one.grave else "; force overrides that"
-            raise BlixardError(Code.FAILED_PRECONDITION, f"{one.reason}{insist}", field=one.field)
-        overridden.append(f"overridden: {one.reason}")
+    for objection in found:
+        if objection.grave or not force:
+            insist = "" if objection.grave else "; force overrides that"
+            raise BlixardError(
+                Code.FAILED_PRECONDITION, f"{objection.reason}{insist}", field=objection.field
+            )
+        overridden.append(f"overridden: {objection.reason}")
     return tuple(overridden)
 
 
@@ -174,9 +177,9 @@ def objections(
     way: MigrationWay,
     going: Collection[str] = (),
 ) -> Iterator[Objection]:
-    """What speaks against a node, the gravest first.
+    """Yield the objections to migrating a VM to `target`, the most serious first.
 
-    :param going: UUIDs of VMs that go with it, and bind it to no node.
+    :param going: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
     """
     where = "target_node_id"
     if reason := why_not_moved(state, vm, target):
@@ -184,13 +187,16 @@ def objections(
         return
     if reason := why_unknown(state, vm.node):
         yield Objection(reason, "vm_name")
-    general = [one._replace(field=where) for one in placement.objections(state, vm, target, going)]
-    yield from (one for one in general if one.grave)
-    there = state.nodes[target]
+    general = [
+        objection._replace(field=where)
+        for objection in placement.objections(state, vm, target, going)
+    ]
+    yield from (objection for objection in general if objection.grave)
+    target_node = state.nodes[target]
     if way is MigrationWay.LIVE:
-        why = why_not_between(vm, state.nodes[vm.node], there, state.platforms)
+        why = why_not_between(vm, state.nodes[vm.node], target_node, state.platforms)
     else:
-        why = why_not_started(vm, there, state.platforms)
+        why = why_not_started(vm, target_node, state.platforms)
     if why:
         yield Objection(why, where)
     for refusal in _networks(state, vm, target, way).refusals:
@@ -203,19 +209,19 @@ def objections(
     except BlixardError as error:
         yield Objection(error.message, where)
     needed = taken(vm).memory_mib
-    if vm.spec.most_memory_mib > there.memory_mib or needed > there.memory_mib:
+    if vm.spec.most_memory_mib > target_node.memory_mib or needed > target_node.memory_mib:
         yield Objection(
             f"VM {vm.name} needs {max(needed, vm.spec.most_memory_mib)} MiB, and node {target} has "
-            f"{there.memory_mib}",
+            f"{target_node.memory_mib}",
             where,
         )
     if reason := why_clock_wrong(state, target):
         yield Objection(reason, where, grave=False)
-    yield from (one for one in general if not one.grave)
+    yield from (objection for objection in general if not objection.grave)
 
 
 def _networks(state: ClusterState, vm: VmRecord, target: str, way: MigrationWay) -> Verdict:
-    """What the move does to the VM's networks."""
+    """Check the effect of the migration on the VM's networks."""
     return between(
         vm,
         state.nodes[vm.node],

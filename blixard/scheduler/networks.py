@@ -1,7 +1,7 @@
-"""What a move from node to node does to a VM's networks. Pure.
+"""Checks the effect of a migration on a VM's networks. Pure.
 
-Networks of one name are taken for the same, whatever is behind them on each node. What is judged
-beyond the name is what a guest would notice: its subnet, and how large a packet can be.
+Networks with the same name are assumed to be the same on every node. Beyond the name, only the
+properties that a guest would notice are compared: the subnet and the MTU.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from blixard.state.cluster import ClusterState
 
 
 class Refusal(Value, frozen=True):
-    """Why a VM should not move. `forcible`: it may work all the same, or the guest runs there and
-    loses something.
+    """A reason not to migrate a VM.
+
+    `forcible` is set if the migration may still work, or the guest would run with some loss.
     """
 
     message: str
@@ -29,7 +30,7 @@ class Refusal(Value, frozen=True):
 
 
 class Verdict(Value, frozen=True):
-    """What speaks against a move, and what plan and result have to say of it."""
+    """The refusals of a migration, and the notes to show in its plan and result."""
 
     refusals: tuple[Refusal, ...] = ()
     notes: tuple[str, ...] = ()
@@ -43,27 +44,31 @@ def between(
     taken: Collection[str] = (),
     on: bool = True,
 ) -> Verdict:
-    """Judge the networks of a VM that is to move.
+    """Check the networks of a VM for a migration from `source` to `target`.
 
-    :param taken: those of its addresses that it cannot have there: see `taken_at`.
-    :param on: whether its guest is on: one that is off has no connections, and learns what its
-        networks are like when it boots.
+    :param taken: the VM's addresses that are unavailable on the target; see `taken_at`.
+    :param on: whether the guest is on. A guest that is off has no connections and discovers its
+        networks when it boots.
     """
     nics = record.spec.nics
     found = (_refusal(name, source, target) for name in dict.fromkeys(nic.network for nic in nics))
-    refusals = tuple(one for one in found if one is not None and (on or not one.forcible))
+    refusals = tuple(
+        refusal for refusal in found if refusal is not None and (on or not refusal.forcible)
+    )
     notes = (*(_ending(nics) if on else ()), *_changing(nics, target, taken))
     return Verdict(refusals=refusals, notes=tuple(dict.fromkeys(notes)))
 
 
 def taken_at(state: ClusterState, record: VmRecord, node: str) -> frozenset[str]:
-    """Those of a VM's addresses that a VM of another node has, too.
+    """Return the VM's addresses that another VM already has on `node`.
 
-    That is so only where two nodes gave out the same one before addresses were the cluster's own,
-    and where a subnet has not enough for all.
+    This happens only if two nodes assigned the same address before addresses were allocated
+    cluster-wide, or if the subnet is too small for all VMs.
     """
     addresses = had(record.spec.nics)
-    return frozenset(one for one in addresses if not is_free_at(state, one, record.uuid, node))
+    return frozenset(
+        address for address in addresses if not is_free_at(state, address, record.uuid, node)
+    )
 
 
 def _refusal(name: str, source: NodeRecord, target: NodeRecord) -> Refusal | None:
@@ -74,7 +79,7 @@ def _refusal(name: str, source: NodeRecord, target: NodeRecord) -> Refusal | Non
     if name in BUILT_IN_NETWORKS:
         return None
     if source.mtus is UNSET or target.mtus is UNSET or name not in source.mtus:
-        return None  # an older version's node does not tell
+        return None  # nodes of older versions do not report MTUs
     here, there = source.mtus[name], target.mtus.get(name)
     if there is None:
         message = (

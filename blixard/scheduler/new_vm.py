@@ -1,4 +1,4 @@
-"""A new VM on a node. Pure."""
+"""Plans the creation of a VM on a node. Pure."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ SECTOR = 512
 
 
 def outlined(state: ClusterState, wish: Wish) -> VmRecord:
-    """What a new VM is wherever it goes: on no node yet, and of its tenant.
+    """Return the node-independent record of a new VM, with its tenant but no node.
 
-    :raises BlixardError: what would be wrong on any node.
+    :raises BlixardError: for errors that would apply on every node.
     """
     if wish.state is DesiredState.PAUSED:
         raise BlixardError(
@@ -57,7 +57,7 @@ def outlined(state: ClusterState, wish: Wish) -> VmRecord:
 
 
 def create(state: ClusterState, wish: Wish, outline: VmRecord, node_name: str) -> Plan:
-    """A new VM on that node. :raises BlixardError: why it cannot be there."""
+    """Plan a new VM on the given node. :raises BlixardError: if the node cannot take it."""
     warnings = placement.check_new(state, outline, node_name, clone=bool(wish.clone_of))
     image = state.images[outline.image]
     check_at_hand(state, image, node_name, "spec.image")
@@ -76,7 +76,7 @@ def create(state: ClusterState, wish: Wish, outline: VmRecord, node_name: str) -
         drivers_sha256=tied.drivers_sha256,
         platform=number,
         home=_home(state, wish),
-        tenant=UNSET,  # who proposes it says whose it is
+        tenant=UNSET,  # the proposer sets the tenant
     )
     body = c.CreateVm(vm=record, volumes=tied.fresh, platform=UNSET if first is None else first)
     return Plan(
@@ -93,7 +93,7 @@ def _home(state: ClusterState, wish: Wish) -> str | UnsetType:
 
 
 def _complete(state: ClusterState, wish: Wish, image: ImageRecord) -> VmSpec:
-    """The wish's spec with every default filled in."""
+    """Return the requested spec with all defaults filled in."""
     filled = {
         field.name: field.default
         for field in FIELDS
@@ -115,7 +115,7 @@ def _complete(state: ClusterState, wish: Wish, image: ImageRecord) -> VmSpec:
 
 
 def _disk_bytes(spec: VmSpec, image: ImageRecord) -> int:
-    """The root disk's size; an image that ends in mid-sector is rounded up."""
+    """Return the root disk's size; an image that ends in mid-sector is rounded up."""
     if not spec.disk_mib:
         return -(-image.virtual_size_bytes // SECTOR) * SECTOR
     if spec.disk_mib * MIB < image.virtual_size_bytes:

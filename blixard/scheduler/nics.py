@@ -1,4 +1,4 @@
-"""Decisions on interfaces: which MAC each has, and whether it can be where it is wanted. Pure."""
+"""Assigns MAC addresses to interfaces and checks their networks and forwarded ports. Pure."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from blixard.state.levels import why_not_yet
 def complete(
     state: ClusterState, name: str, wanted: Sequence[NicSpec], have: Sequence[NicSpec]
 ) -> tuple[NicSpec, ...]:
-    """The wanted interfaces of a VM, each with a MAC.
+    """Return the requested interfaces of a VM, each with a MAC.
 
-    One without keeps the MAC of the interface that the VM has at this place, unless another of
-    the wanted ones has it; so a list given again means the same, and a list with another network
-    moves the interface. A MAC that is drawn follows from the VM's name, so that a dry run shows
-    the very one, and a VM that is deleted and created again gets it back.
+    An interface without a MAC keeps the MAC that the VM has at the same position, unless another
+    requested interface specifies that MAC. So repeating a list is idempotent, and changing a
+    network in the list moves the interface. A generated MAC is derived from the VM's name, so a dry
+    run shows the real MAC, and a VM that is deleted and recreated gets the same MAC.
 
-    :param have: the interfaces as they are; empty for a new VM.
+    :param have: the current interfaces; empty for a new VM.
     """
     taken = {nic.mac for nic in wanted} | {nic.mac for nic in have}
     given = {nic.mac for nic in wanted}
@@ -45,20 +45,18 @@ def complete(
 
 
 def anew(had: Sequence[NicSpec]) -> tuple[NicSpec, ...]:
-    """The interfaces that another VM gets which is to be as one that has these."""
+    """Return new interfaces on the same networks, without MACs, addresses or forwards."""
     return tuple(NicSpec(network=nic.network) for nic in had)
 
 
 def fitted(text: str, had: Sequence[NicSpec], have: Sequence[NicSpec]) -> str:
-    """A network-config that was written for other interfaces, with the MACs of those at their
-    places; all else in it stays.
-    """
+    """Return a network-config with each old MAC replaced by the new MAC at the same position."""
     pairs = zip(had, have, strict=False)
     return with_macs(text, {old.mac: new.mac for old, new in pairs if old.mac != new.mac})
 
 
 def _free_macs(state: ClusterState, name: str, taken: Set[str]) -> Iterator[str]:
-    """MACs in QEMU's locally administered range that are not taken, by this VM or another."""
+    """Yield unused MACs in QEMU's locally administered range."""
     for attempt in count():
         digest = hashlib.sha256(f"{state.cluster_id}/{name}/{attempt}".encode()).digest()
         mac = f"52:54:00:{digest[:3].hex(':')}"
@@ -69,12 +67,12 @@ def _free_macs(state: ClusterState, name: str, taken: Set[str]) -> Iterator[str]
 def check(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> None:
-    """Whether the node has each network, and no other VM a MAC or a forwarded port of these.
+    """Check that the node has each network and that no other VM has a MAC or forwarded port.
 
-    What the VM has already is not judged again: a network can leave the configuration while VMs
-    are on it, and their other fields can change all the same.
+    Unchanged interfaces are not checked again: a network can be removed from the configuration
+    while VMs use it, and their other fields must remain editable.
 
-    :param record: the VM as it is, None for a new one.
+    :param record: the existing VM, or None for a new VM.
     :raises BlixardError: NOT_FOUND for a network, ALREADY_EXISTS for a MAC; the field is named.
     """
     have = () if record is None else record.spec.nics

@@ -1,6 +1,6 @@
-"""Which node a VM goes to: the best of those that can take it. Pure.
+"""Chooses the best node that can take a VM. Pure.
 
-The same choice is made for new VMs and for moves, and by whoever plans many of them.
+New VMs, single migrations and multi-VM plans all use the same choice.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ T = TypeVar("T")
 _ANYWHERE = PlacementSpec()
 FORBIDDEN = "a policy forbids the VM there"
 REFUSALS_SHOWN = 10
-"""A message has so many nodes with their reasons; a dry run has more."""
+"""Number of nodes with reasons in an error message. A dry run lists more."""
 EXPLAINED = 100
-"""Of so many nodes is said why they do not get a VM: nobody reads more, and others wait."""
+"""Maximum number of nodes to explain: nobody reads more, and other requests have to wait."""
 
 
 class Objection(NamedTuple):
-    """Why a VM had better not go to a node; who insists overrides it, unless it is `grave`.
+    """A reason not to place a VM on a node. Force overrides it unless it is `grave`.
 
-    `field` is that of the request which it is about.
+    `field` is the request field that the objection concerns.
     """
 
     reason: str
@@ -43,16 +43,18 @@ class Objection(NamedTuple):
 
 
 STAYS = "it stays where it is until it is moved"
-"""What becomes of a VM that does not keep its placement."""
+"""Warning suffix for a VM that violates its placement rules."""
 ROOM = "spec.memory_mib"
-"""The field of an objection that there is no room."""
+"""The field of an objection about insufficient capacity."""
 
 
 @dataclass(frozen=True)
 class Choice(Generic[T]):
-    """`node` is the best one that can take the VM, and `found` what `judge` gave for it; '' and
-    None where none can. `others` could take it as well, the best first, and `refusals` say why the
-    rest cannot; both as far as nodes were judged.
+    """The result of `choose`.
+
+    `node` is the best node that can take the VM, and `found` is the result of `judge` for it; ''
+    and None if no node can. `others` are further suitable nodes, best first, and `refusals` has the
+    error of each unsuitable node. Both cover only the nodes that were evaluated.
     """
 
     node: str = ""
@@ -71,15 +73,14 @@ def choose(
     going: Collection[str] = (),
     every: bool = False,
 ) -> Choice[T]:
-    """The node for a VM, which need not be there yet; never the one that it is on.
+    """Choose a node for a new or existing VM; never the VM's current node.
 
-    :param judge: what is to be done for the VM on a node. It raises why it cannot be there.
-    :param asked: the node that gets the VM where no other one is better.
-    :param barred: nodes that policies forbid to the caller; with the reasons, whatever they are,
-        where it is a mapping.
-    :param going: UUIDs of VMs that go with it, and bind it to no node.
-    :param every: judge nodes after the best one as well, up to `EXPLAINED` in all.
-    :raises BlixardError: INVALID_ARGUMENT for what would be wrong on any node.
+    :param judge: plans the VM on a node, and raises BlixardError if the node is unsuitable.
+    :param asked: the node that wins a tie.
+    :param barred: nodes that policies forbid to the caller, or a map from excluded node to reason.
+    :param going: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
+    :param every: also evaluate nodes after the best, up to `EXPLAINED` in total.
+    :raises BlixardError: INVALID_ARGUMENT for errors that would apply on every node.
     """
     refusals: dict[str, BlixardError] = {}
     others: list[str] = []
@@ -105,11 +106,11 @@ def choose(
 
 
 def verdicts(state: ClusterState, vm: VmRecord, choice: Choice[T]) -> tuple[NodeVerdict, ...]:
-    """What a choice among all nodes says of each: the chosen one, those as able, the refused."""
+    """Return a verdict per node: first the chosen node, then suitable, then refused nodes."""
     found = [NodeVerdict(node=choice.node, verdict=Verdict.CHOSEN)]
     found += [NodeVerdict(node=node) for node in choice.others]
     return (
-        *(replace(one, reason=described(state, vm, one.node)) for one in found),
+        *(replace(verdict, reason=described(state, vm, verdict.node)) for verdict in found),
         *(
             NodeVerdict(node=node, verdict=Verdict.REFUSED, reason=error.message)
             for node, error in choice.refusals.items()
@@ -120,9 +121,9 @@ def verdicts(state: ClusterState, vm: VmRecord, choice: Choice[T]) -> tuple[Node
 def objections(
     state: ClusterState, vm: VmRecord, node: str, going: Collection[str] = ()
 ) -> Iterator[Objection]:
-    """What speaks against a node, whether the VM is new or comes from another one.
+    """Yield the objections to a node that apply to both new and migrating VMs.
 
-    That it does not fit is grave where the operator has set how full nodes may be.
+    Insufficient capacity is grave only if the operator has configured capacity limits.
     """
     for why in (why_cordoned(state, node), why_unknown(state, node)):
         if why:
@@ -139,10 +140,10 @@ def objections(
 def check_new(
     state: ClusterState, vm: VmRecord, node: str, *, clone: bool = False
 ) -> tuple[str, ...]:
-    """What there is to be said of a new VM on that node.
+    """Check a new VM against a node, and return the warnings.
 
-    :param clone: it can be nowhere else at first, whatever its placement says.
-    :raises BlixardError: why it cannot be there.
+    :param clone: a clone must start on its source's node, so placement rules only warn.
+    :raises BlixardError: if the node cannot take the VM.
     """
     warnings = []
     for reason, about, grave in objections(state, vm, node):
@@ -157,19 +158,20 @@ def check_new(
 
 
 def why_not_labelled(state: ClusterState, vm: VmRecord, node: str) -> str:
-    """Which labels a VM wants that a node does not have, in words; '' where it has them all."""
-    has = state.nodes[node].labels
+    """Describe the labels that the VM requires and the node lacks; '' if there are none."""
+    labels = state.nodes[node].labels
     lacking = [
-        f"{key}={value}" + (f" (it has {key}={has[key]})" if key in has else "")
+        f"{key}={value}" + (f" (it has {key}={labels[key]})" if key in labels else "")
         for key, value in sorted(vm.spec.placement.node_labels.items())
-        if has.get(key) != value
+        if labels.get(key) != value
     ]
     return f"node {node} has no label {', '.join(lacking)}" if lacking else ""
 
 
 def why_elsewhere(state: ClusterState, vm: VmRecord) -> str:
-    """Which rule of its placement a VM does not keep where it is, in words; '' where it keeps all.
-    Nobody moves it for that.
+    """Describe the placement rule that a VM violates on its current node; '' if there is none.
+
+    A violation does not trigger a migration.
     """
     if vm.spec.placement == _ANYWHERE:
         return ""
@@ -184,16 +186,16 @@ def nowhere(
     field: str,
     going: Collection[str] = (),
 ) -> BlixardError:
-    """The refusal of a VM that no node can take, going by the refusal of each.
+    """Combine the nodes' refusals into the error for a VM that no node can take.
 
-    :param field: what it is about where the nodes do not agree on that.
+    :param field: the field to report if the refusals name different fields.
     """
     if why := affinity.why_nowhere(state, vm, going):
         return BlixardError(Code.FAILED_PRECONDITION, why, field="spec.placement")
     errors = list(refusals.values())
-    if len({(one.message, one.field) for one in errors}) == 1:
+    if len({(error.message, error.field) for error in errors}) == 1:
         return errors[0]
-    codes, fields = {one.code for one in errors}, {one.field for one in errors}
+    codes, fields = {error.code for error in errors}, {error.field for error in errors}
     shown = [
         f"{node}: {error.message if len(fields) == 1 else error}"
         for node, error in list(refusals.items())[:REFUSALS_SHOWN]

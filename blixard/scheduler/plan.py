@@ -1,7 +1,6 @@
-"""From a state and a wish for one VM to the command that fulfils it. Pure.
+"""Turns the desired state of one VM into the command that achieves it. Pure.
 
-The same plan serves what is done, its dry run, and the loops of the leader, so that none of them
-can differ from the others.
+Real requests, dry runs and the leader's loops all use this planner, so they cannot disagree.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ from blixard.state.image_sources import holders_of
 
 
 def plan(state: ClusterState, wish: Wish) -> Plan:
-    """What fulfils the wish.
+    """Return the plan that brings the VM to its desired state.
 
-    :raises BlixardError: where it cannot be fulfilled; the field concerned is named.
+    :raises BlixardError: if that is impossible; the error names the field.
     """
     _check_node(state, wish)
     absent = wish.state is DesiredState.ABSENT
@@ -46,16 +45,16 @@ def plan(state: ClusterState, wish: Wish) -> Plan:
 
 
 def name_now(state: ClusterState, wish: Wish) -> str:
-    """The name under which the VM of a wish is found at the moment."""
-    there = wish.new_name and state.vm(wish.spec.name) is None
-    return wish.new_name if there else wish.spec.name
+    """Return the current name of the requested VM, which may already have been renamed."""
+    renamed = wish.new_name and state.vm(wish.spec.name) is None
+    return wish.new_name if renamed else wish.spec.name
 
 
 def _check_node(state: ClusterState, wish: Wish) -> None:
-    """Whether there is the node that the VM is to be on. :raises BlixardError: why not.
+    """Check that the requested node exists. :raises BlixardError: if the node is unusable.
 
-    Before PLACEMENT_LEVEL, one that is elsewhere is refused. Since then it has its home there, and
-    stays where it is until somebody moves it.
+    Before PLACEMENT_LEVEL, a VM that is on a different node is refused. From that level on, the
+    requested node becomes the VM's home, and the VM stays where it is until it is migrated.
     """
     asked = wish.on_node or wish.home
     if asked in {"", ANY_NODE} or wish.state is DesiredState.ABSENT:
@@ -66,19 +65,19 @@ def _check_node(state: ClusterState, wish: Wish) -> None:
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {asked} (nodes: {known})", field=field
         )
-    there = state.vm(wish.spec.name) or (state.vm(wish.clone_of) if wish.clone_of else None)
-    if state.level < c.PLACEMENT_LEVEL and there is not None and there.node != asked:
-        same = there.name == wish.spec.name
+    existing = state.vm(wish.spec.name) or (state.vm(wish.clone_of) if wish.clone_of else None)
+    if state.level < c.PLACEMENT_LEVEL and existing is not None and existing.node != asked:
+        same = existing.name == wish.spec.name
         which, do = ("is", ": move it first") if same else ("is copied where it is,", "")
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {there.name} {which} on node {there.node}{do}",
+            f"VM {existing.name} {which} on node {existing.node}{do}",
             field="on_node",
         )
 
 
 def _let_copies_finish(state: ClusterState, body: c.Body | None) -> None:
-    """:raises BlixardError: FAILED_PRECONDITION where `body` would disturb a copy under way."""
+    """Raise BlixardError (FAILED_PRECONDITION) if `body` would disturb a running disk copy."""
     if not isinstance(body, c.ChangeVm | c.DeleteVm):
         return
     vm = state.vms[body.uuid]
@@ -92,7 +91,7 @@ def _let_copies_finish(state: ClusterState, body: c.Body | None) -> None:
 
 
 def _renamed(state: ClusterState, wish: Wish) -> Plan:
-    """The plan for the VM under its old name, and the new name with it."""
+    """Plan the changes under the VM's old name, and add the rename."""
     old, new = state.vm(wish.spec.name), state.vm(wish.new_name)
     if old is None:
         if new is None:
@@ -118,7 +117,7 @@ def _renamed(state: ClusterState, wish: Wish) -> Plan:
 
 
 def _created(state: ClusterState, wish: Wish) -> Plan:
-    """A new VM on the first node that can take it. :raises BlixardError: why none can."""
+    """Plan a new VM on the best node that can take it. :raises BlixardError: if none can."""
     if wish.give_to:
         message = f"there is no VM {wish.spec.name} to move to tenant {wish.give_to}"
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")

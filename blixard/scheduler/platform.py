@@ -1,4 +1,4 @@
-"""The platform that VMs get, and between which nodes their guests can go. Pure."""
+"""Selects a VM's platform (CPU baseline) and checks migration compatibility of nodes. Pure."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ FEATURES_SHOWN = 4
 
 
 def newest(state: ClusterState) -> Platform | None:
-    """The newest platform that all members can give their guests, with the number that it would
-    have. None where they have nothing in common, or some are `unheard`.
+    """Return the newest platform that all nodes support, with the number that it would get.
+
+    Returns None if the nodes have nothing in common or some have not reported (`unheard`).
     """
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
     if state.level < PLATFORM_LEVEL or not nodes or unheard(nodes):
@@ -46,7 +47,7 @@ def newest(state: ClusterState) -> Platform | None:
 
 
 def why_none(state: ClusterState) -> str:
-    """Why there is no `newest` platform, in words."""
+    """Return the reason why `newest` finds no platform."""
     if reason := why_not_yet(state, PLATFORM_LEVEL):
         return reason
     if silent := unheard(state.nodes.values()):
@@ -55,31 +56,32 @@ def why_none(state: ClusterState) -> str:
 
 
 def unheard(nodes: Iterable[NodeRecord]) -> list[str]:
-    """Those that have not said what machine types and CPU they have: it takes a moment after the
-    last daemon was upgraded.
+    """Return the nodes that have not reported their machine types and CPU yet.
+
+    The reports arrive shortly after the last daemon has been upgraded.
     """
     return [node.name for node in nodes if not node.offer]
 
 
-def same(one: Platform, other: Platform) -> bool:
-    """Whether two platforms give guests the same."""
-    return replace(one, number=other.number, created_at_ms=other.created_at_ms) == other
+def same(platform: Platform, other: Platform) -> bool:
+    """Return whether two platforms present the same hardware to guests."""
+    return replace(platform, number=other.number, created_at_ms=other.created_at_ms) == other
 
 
 def kind_of(node: NodeRecord) -> tuple[str, str]:
-    """The kind of CPU that guests have there, as GuestCpu.kind."""
+    """Return the kind of CPU that guests have on a node, as in `GuestCpu.kind`."""
     return node.accelerator, node.cpu.vendor if node.cpu else ""
 
 
 def cpu_at(platform: Platform | None, node: NodeRecord | None) -> GuestCpu | None:
-    """The CPU that guests of a platform have at a node; None where it is the host's own."""
+    """Return a platform's guest CPU on a node; None if guests get the host's own CPU."""
     if platform is None or node is None:
         return None
     return next((cpu for cpu in platform.cpus if cpu.kind == kind_of(node)), None)
 
 
 def why_not_given(platform: Platform, node: NodeRecord) -> str:
-    """What a node lacks to give its guests a platform, in words; '' where it can."""
+    """Return why a node cannot provide a platform; '' if it can."""
     if platform.machine not in node.machines:
         return f"its QEMU has no machine type {platform.machine}"
     cpu = cpu_at(platform, node)
@@ -101,11 +103,10 @@ def _lacks(cpu: GuestCpu, host: HostCpu) -> str:
 
 
 def for_new_vm(state: ClusterState, node: NodeRecord) -> tuple[int | UnsetType, Platform | None]:
-    """The number of the platform that a new VM gets there, and the platform where it is the
-    cluster's first.
+    """Return a new VM's platform number, and the platform if it is the cluster's first.
 
-    UNSET on a node that cannot give it: one that joined later, and is older. There a VM gets the
-    host's own CPU, as all had before there were platforms.
+    The number is UNSET on a node that cannot provide the platform, such as an older host that
+    joined later. There the VM gets the host's own CPU, as all VMs did before platforms existed.
     """
     current = state.platform
     wanted = newest(state) if current is None else current
@@ -115,9 +116,9 @@ def for_new_vm(state: ClusterState, node: NodeRecord) -> tuple[int | UnsetType, 
 
 
 def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> int | UnsetType:
-    """The number of the platform that a VM is to get, 0 for none; UNSET where it has that.
+    """Return the platform number that a VM is to get: 0 for none, UNSET for no change.
 
-    :raises BlixardError: FAILED_PRECONDITION where its node cannot give it, or nobody can yet.
+    :raises BlixardError: FAILED_PRECONDITION if the node or the cluster cannot provide it yet.
     """
     if wish is None:
         return UNSET
@@ -144,9 +145,9 @@ def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> 
 
 
 def why_not_started(record: VmRecord, target: NodeRecord, platforms: Mapping[int, Platform]) -> str:
-    """Why a VM that is off could not be started at another node; '' where it can.
+    """Return why a stopped VM could not start on `target`; '' if it can.
 
-    Its CPU may be another one there: a guest that boots takes what it finds.
+    The CPU may differ on the target, because a booting guest detects its CPU.
     """
     platform = platforms.get(record.platform or 0)
     if platform is None or platform.machine in target.machines:
@@ -166,10 +167,10 @@ def why_not_between(
     target: NodeRecord,
     platforms: Mapping[int, Platform],
 ) -> str:
-    """Why the running guest of a VM cannot go live from one node to another; '' where it can.
+    """Return why a VM cannot be live-migrated between two nodes; '' if it can.
 
-    The field concerned comes first: ``machine``, ``cpu`` or ``accelerator``. The version of QEMU
-    does not count: what a machine type of one version has is the same in each that knows it.
+    The message starts with the field: ``machine``, ``cpu`` or ``accelerator``. The QEMU version is
+    irrelevant, because a versioned machine type is identical in every QEMU that has it.
     """
     if silent := unheard((source, target)):
         return f"cpu: {silent[0]} has not said yet what its guests can have"
@@ -184,8 +185,9 @@ def why_not_between(
 
 
 def _other_machine(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
-    """What the guest runs with, and what it would start with next. Without a platform that is
-    whatever was the newest at its node when it was defined.
+    """Check the machine types that the guest runs with now and would start with next.
+
+    Without a platform, the type is whichever was newest on the node when the VM was defined.
     """
     running = {record.report.machine} if record.report.machine else set()
     needed = running if running and record.platform else running | set(source.machines)
@@ -204,11 +206,11 @@ def _other_cpu(
     target: NodeRecord,
     platforms: Mapping[int, Platform],
 ) -> str:
-    """What counts is the platform that the guest was started with."""
+    """Check the CPU of the platform that the guest was started with."""
     assert source.cpu
     assert target.cpu
     cpu = cpu_at(platforms.get(record.report.platform or 0), source)
-    if cpu is None or _lacks(cpu, source.cpu):  # the guest has what its host has
+    if cpu is None or _lacks(cpu, source.cpu):  # the guest has the host's own CPU
         if _seen(source.cpu) == _seen(target.cpu):
             return ""
         return (
@@ -225,5 +227,5 @@ def _other_cpu(
 
 
 def _seen(cpu: HostCpu) -> HostCpu:
-    """What of a host's CPU guests see that have it: not how its libvirt describes it."""
+    """Return the guest-visible properties of a host CPU, without libvirt's model description."""
     return replace(cpu, model="", added=(), missing=(), models=())

@@ -1,8 +1,7 @@
-"""How good each node would be for a VM. Pure.
+"""Scores and ranks the nodes for a VM. A lower score is better. Pure.
 
-There may be a thousand nodes, and this is decided for each VM that is made or moved: whatever is
-the same for the next one is kept, and no node is looked at in a loop of its own where there is
-nothing to be said against it.
+A cluster may have a thousand nodes, and the ranking runs for every creation and migration. So data
+that does not depend on the VM is cached, and per-node checks run only on affected nodes.
 """
 
 from __future__ import annotations
@@ -23,27 +22,28 @@ from blixard.state.image_sources import sources_of
 from blixard.state.scope import ScopedState
 
 FETCHED = 10
-"""That an image has to be fetched first weighs as much as so many percent of a node's memory."""
+"""Cost of having to fetch an image, in percent of a node's memory."""
 FETCHED_GIB = 2
-"""And each GiB of it as much as that."""
+"""Additional cost per GiB of that image."""
 A_VM = 10
-"""What one VM weighs where VMs are to be spread."""
+"""Cost of each resident VM under the spread strategy."""
 
 _REPLICA = 5_000
-"""A migration to a replica's node drops that replica. This outweighs memory, but not a wish."""
+"""Cost of dropping a replica by migrating to its node. Outweighs memory, but not `_WISH`."""
 _WISH = 10_000
-"""A wish weighs more than all that has to do with memory."""
+"""Cost of violating a soft affinity rule. Outweighs all memory costs."""
 _UNFIT = 10_000_000
-"""What speaks against a node for good weighs more than all wishes."""
+"""Cost of violating a hard constraint. Outweighs all soft affinity rules."""
 _ITSELF = 1_000_000_000
-"""More than all that: the node is no choice."""
+"""Marks a node that is not a candidate. Exceeds all other costs."""
 _ANYWHERE = PlacementSpec()
 
 
 class _Nodes(NamedTuple):
-    """The nodes by name, as :class:`blixard.state.fullness.Fullness` has them: how much memory each
-    has, and how full it may be in percent of that. `silent` are the places of those that do not
-    answer.
+    """Per-node data, sorted by name as in :class:`blixard.state.fullness.Fullness`.
+
+    `most_percent` is the allowed memory use in percent of `memory_mib`. `silent` has the indexes of
+    the unreachable nodes.
     """
 
     names: tuple[str, ...] = ()
@@ -53,14 +53,14 @@ class _Nodes(NamedTuple):
 
 
 class _Last:
-    """The nodes as they were found last: most changes of the state leave them as they are."""
+    """Caches the latest `_Nodes`, because most state changes do not affect the nodes."""
 
     def __init__(self) -> None:
         self._of: tuple[object, object] = (None, None)
         self._nodes = _Nodes()
 
     def nodes(self, state: ClusterState) -> _Nodes:
-        """Those of a state."""
+        """Return the per-node data of a state."""
         if self._of[0] is not state.nodes or self._of[1] is not state.placement_rules:
             self._of = (state.nodes, state.placement_rules)
             self._nodes = _found(state)
@@ -85,7 +85,7 @@ _last = _Last()
 def ranked(
     state: ClusterState, vm: VmRecord, *, asked: str = "", going: Collection[str] = ()
 ) -> Iterator[str]:
-    """The nodes but that of the VM, the best first; at the end those that cannot take it.
+    """Yield all nodes except the VM's own, best first and unsuitable nodes last.
 
     See :func:`blixard.scheduler.placement.choose`.
     """
@@ -99,17 +99,17 @@ def ranked(
     first = places.get(asked, -1)
     if first < 0 or weights[first] > least:
         first = weights.index(least)
-    yield nodes.names[first]  # mostly this one is all that is asked for
+    yield nodes.names[first]  # most callers need only the best node, so sort the rest lazily
     weights[first] = _ITSELF
     order = sorted(range(len(weights)), key=weights.__getitem__)
     yield from (nodes.names[place] for place in order if weights[place] != _ITSELF)
 
 
 def _weights(state: ClusterState, vm: VmRecord, nodes: _Nodes, going: Collection[str]) -> list[int]:
-    """What speaks against each of the nodes; the least is the best."""
+    """Return the score of each node; the lowest is the best."""
     company = affinity.company(state, vm, going)
-    needed = 100 * sum(taken_of_host(one).memory_mib for one in (vm, *company))
-    # How full each would be, were all its VMs on.
+    needed = 100 * sum(taken_of_host(member).memory_mib for member in (vm, *company))
+    # Each node's memory use in percent if all its VMs were on.
     weights = [
         percent + needed // mib
         for percent, mib in zip(state.fullness.percent, nodes.memory_mib, strict=True)
@@ -140,11 +140,11 @@ def _weights(state: ClusterState, vm: VmRecord, nodes: _Nodes, going: Collection
 def _last_resorts(
     state: ClusterState, vm: VmRecord, nodes: _Nodes, percents: Sequence[int]
 ) -> Iterator[int]:
-    """The places of the nodes that store a replica of the VM, and of those without capacity for it.
+    """Yield the indexes of nodes that store a replica of the VM or lack capacity for the VM.
 
-    The latter weigh the same, or a forced migration would overload a node to spare a replica.
+    Both get the same cost, or a forced migration would overload a node to spare a replica.
 
-    :param percents: how full each node would be with the VM, were all its VMs on.
+    :param percents: each node's memory use with this VM, if all its VMs were on.
     """
     for place, name in enumerate(nodes.names):
         may_be_full = percents[place] >= nodes.most_percent[place]
@@ -153,7 +153,7 @@ def _last_resorts(
 
 
 def _held(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
-    """What speaks for the nodes that have the images of a VM: then it is less than 0."""
+    """Yield a negative cost for each node that already has one of the VM's images."""
     for sha256 in {sha256 for _, sha256 in vm.images}:
         if (image := state.image_by_content(sha256)) is not None:
             costs = FETCHED + image.size_bytes * FETCHED_GIB // 2**30
@@ -163,8 +163,8 @@ def _held(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
 def _against(
     state: ClusterState, vm: VmRecord, nodes: _Nodes, going: Collection[str]
 ) -> Iterator[tuple[str, int]]:
-    """What else there is against nodes, or for them."""
-    if not vm.node:  # volumes go with a VM that moves, and keep a new one
+    """Yield the costs from volumes, cordons, affinity rules and labels."""
+    if not vm.node:  # volumes follow a migrating VM, but pin a new VM to their node
         found = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
         yield from ((volume.node, -_UNFIT) for volume in found if volume is not None)
     yield from zip(state.cordons, repeat(_UNFIT))
@@ -182,7 +182,7 @@ def _against(
 
 
 def wishes(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> Mapping[str, int]:
-    """How many groups wish the VM away from a node, less those that wish it there."""
+    """Return, per node, the number of soft anti-affinity groups minus soft affinity groups."""
     found: Counter[str] = Counter()
     for tie in affinity.ties(state, vm, "prefer_apart"):
         found.update(tie.others.keys())
@@ -192,7 +192,7 @@ def wishes(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> Ma
 
 
 def _images(state: ClusterState, vm: VmRecord) -> list[tuple[frozenset[str], int]]:
-    """For each image of a VM the nodes that have it, and what it weighs that another has not."""
+    """Return, for each image of a VM, the nodes that have it and the cost of fetching it."""
     found = []
     for sha256 in {sha256 for _, sha256 in vm.images}:
         if (image := state.image_by_content(sha256)) is not None:
@@ -202,7 +202,7 @@ def _images(state: ClusterState, vm: VmRecord) -> list[tuple[frozenset[str], int
 
 
 def described(state: ClusterState, vm: VmRecord, node: str) -> str:
-    """What a node is ranked by, as far as whoever looks at this state may know it."""
+    """Describe the factors of a node's rank, as far as the caller is authorized to see them."""
     parts = []
     if not isinstance(state, ScopedState):
         load = capacity.load(state, node)

@@ -1,4 +1,4 @@
-"""What a cordon, a migration or a node's removal means for replicas, as warnings. Pure."""
+"""Builds warnings about the effect of a cordon, migration or node removal on replicas. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NAMES_MAX = 10
 
 
 def named(names: Iterable[str]) -> str:
-    """VMs by their names; of very many the first ones, and how many more."""
+    """List VMs by name, up to `NAMES_MAX`, followed by the number of remaining VMs."""
     ordered = sorted(names)
     more = len(ordered) - NAMES_MAX
     shown = ", ".join(ordered[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
@@ -23,7 +23,7 @@ def named(names: Iterable[str]) -> str:
 
 
 def on_cordon(state: ClusterState, node: str) -> Iterator[str]:
-    """For a node that is cordoned or drained: the replicas that stay on it."""
+    """Yield warnings about the replicas that stay on a cordoned or drained node."""
     if vms := replicated_on(state, node):
         yield (
             f"node {node} keeps its replicas of {named(vm.name for vm in vms)}. A failover to it "
@@ -34,7 +34,7 @@ def on_cordon(state: ClusterState, node: str) -> Iterator[str]:
 
 
 def on_removal(state: ClusterState, node: str) -> Iterator[str]:
-    """For a node that leaves the cluster: the VMs that lose a replica."""
+    """Yield warnings about the VMs that lose a replica when a node leaves the cluster."""
     if last := last_copies(state, node):
         yield f"node {node} may have had the last copy of {named(last)}"
     vms = [vm for vm in replicated_on(state, node) if vm.name not in last]
@@ -45,7 +45,7 @@ def on_removal(state: ClusterState, node: str) -> Iterator[str]:
 
 
 def on_migration(vm: VmRecord, target: str) -> Iterator[str]:
-    """For a migration to the node that stores a replica of the same VM."""
+    """Yield a warning if the migration target stores a replica of the same VM."""
     if has_replica_on(vm, target):
         left = "no replica" if _is_only_replica(vm, target) else "one replica fewer"
         yield (
@@ -55,7 +55,7 @@ def on_migration(vm: VmRecord, target: str) -> Iterator[str]:
 
 
 def on_plan(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
-    """As `on_migration`, in one warning for all steps of a plan."""
+    """Like `on_migration`, with one warning for all steps of a plan."""
     if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
         yield (
             f"the target of {named(names)} stores the VM's replica. The migration drops that "
@@ -64,14 +64,14 @@ def on_plan(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
 
 
 def cordoned_replicas(state: ClusterState, vm: VmRecord) -> Iterator[str]:
-    """For a VM's status: the replicas that a plain failover would not use."""
+    """Yield a status note for each replica that a failover without force would not use."""
     for replica in vm.kept_standbys:
         if replica.is_whole and replica.node != vm.node and replica.node in state.cordons:
             yield f"node {replica.node} is cordoned: a failover to it {_needs(state)}"
 
 
 def has_replica_on(vm: VmRecord, node: str) -> bool:
-    """Whether the node stores a complete replica of the VM."""
+    """Return whether the node stores a complete replica of the VM."""
     replica = vm.standby_on(node)
     return replica is not None and replica.is_whole
 

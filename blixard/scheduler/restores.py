@@ -1,4 +1,4 @@
-"""What a VM that comes back from a backup is in this cluster. Pure."""
+"""Adapts the spec of a VM that is restored from a backup to this cluster. Pure."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from blixard.state.vm_recoveries import is_at_hand, newest
 
 @dataclass(frozen=True)
 class Fitted:
-    """The spec, whose disks are the backup's in their order, and what differs, in words."""
+    """The adapted spec, with the backup's disks in order, and warnings about the differences."""
 
     spec: VmSpec
     warnings: tuple[str, ...]
@@ -41,12 +41,12 @@ def fitted(
     taken: frozenset[str],
     lost_node: str = "",
 ) -> Fitted:
-    """A backup's spec under a name.
+    """Adapt a backup's spec for a restore under `name`.
 
-    :param old: the VM whose place it takes.
-    :param same: it has the UUID that it had.
-    :param discs: the content that it had in its drives.
-    :param taken: the names of all volumes, whoever sees them.
+    :param old: the VM that the restore replaces.
+    :param same: whether the restored VM keeps the UUID in the backup.
+    :param discs: by drive, the hash of the image that was inserted.
+    :param taken: the names of all volumes of all tenants.
     :param lost_node: the node of `old`, if its host is off.
     """
     warnings = []
@@ -54,19 +54,19 @@ def fitted(
     spec = replace(had, name=name, hostname=hostname, nics=_nics(had.nics, old, same=same))
     for drive in ("cdrom", "drivers"):
         if disc := getattr(had, drive):
-            there = state.images.get(disc)
-            if there is None or there.sha256 != discs.get(drive):
-                there = state.image_by_content(discs.get(drive, ""))
-            if there is None:
+            image = state.images.get(disc)
+            if image is None or image.sha256 != discs.get(drive):
+                image = state.image_by_content(discs.get(drive, ""))
+            if image is None:
                 warnings.append(f"its drive is empty: the cluster has no image {disc}")
-            elif lost_node and not is_at_hand(state, there.sha256, lost_node):
+            elif lost_node and not is_at_hand(state, image.sha256, lost_node):
                 warnings.append(f"its drive is empty: no node that answers has image {disc}")
-                there = None
-            spec = replace(spec, **{drive: "" if there is None else there.key})
+                image = None
+            spec = replace(spec, **{drive: "" if image is None else image.key})
     own = set() if old is None else {disk.volume for disk in old.spec.disks}
     disks: list[DiskSpec] = []
     for disk in had.disks:
-        others = {one.volume for one in (*had.disks, *disks) if one is not disk}
+        others = {other.volume for other in (*had.disks, *disks) if other is not disk}
         volume = _free_name(disk.volume, had.name, name, (taken - own) | others, others)
         disks.append(replace(disk, volume=volume))
         if volume != disk.volume:
@@ -106,7 +106,7 @@ def check_takeover(
 
 
 def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
-    """What a VM loses when it is restored away from its dead host."""
+    """Yield warnings about the data that a VM loses when restored away from its dead host."""
     yield f"what VM {vm.name} wrote after the backup stays on node {vm.node}, as an old disk"
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
@@ -122,20 +122,20 @@ def _nics(had: Sequence[NicSpec], old: VmRecord | None, *, same: bool) -> tuple[
             if same
             else nics.anew(had)
         )
-    if not same:  # whoever had the backup's may still have them
+    if not same:  # the VM that was backed up may still use the backup's MACs
         return tuple(replace(nic, address=nic.address or UNSET) for nic in old.spec.nics)
-    # An address of then may be another's by now, or of another node.
-    has = {(nic.mac, nic.network): nic.address or UNSET for nic in old.spec.nics}
-    return tuple(replace(nic, address=has.get((nic.mac, nic.network), UNSET)) for nic in had)
+    # An address in the backup may now belong to another VM or to another node's subnet.
+    addresses = {(nic.mac, nic.network): nic.address or UNSET for nic in old.spec.nics}
+    return tuple(replace(nic, address=addresses.get((nic.mac, nic.network), UNSET)) for nic in had)
 
 
 def _free_name(
     volume: str, was: str, name: str, taken: set[str] | frozenset[str], beside: set[str]
 ) -> str:
-    """Its own where that is free; else one whose serial is not that of a disk `beside` it."""
+    """Return the volume's name if free, else a name whose serial differs from those `beside`."""
     if volume not in taken:
         return volume
-    serials = {validate.disk_serial(one) for one in beside}
+    serials = {validate.disk_serial(other) for other in beside}
     first = copy_name(volume, was, name)[:63].rstrip("-")
     stem = volume[: validate.DISK_SERIAL_BYTES - 4].rstrip("-")
     names = chain([first], (f"{stem}-{number}" for number in count(2)))

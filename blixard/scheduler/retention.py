@@ -1,7 +1,7 @@
-"""Which of a VM's backups a schedule keeps. Pure.
+"""Decides which of a VM's backups a schedule keeps. Pure.
 
-Days, weeks and months are counted among those that have a backup, never back from today. So
-neither a time without backups nor a clock that runs ahead takes the old ones away.
+Only days, weeks and months that have a backup are counted; periods are never counted back from
+today. So neither a gap without backups nor a clock that runs ahead removes the old backups.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _PERIODS: Mapping[str, Callable[[date], Hashable]] = {
 
 
 class Dated(NamedTuple):
-    """What counts of a backup. `whole`: nothing is known against it."""
+    """The facts about a backup that retention needs. `whole`: no damage is known."""
 
     id: str
     at_ms: int
@@ -31,26 +31,28 @@ class Dated(NamedTuple):
 def kept(
     backups: Iterable[Dated], keep: Retention, now_ms: int, zone: tzinfo
 ) -> dict[str, tuple[str, ...]]:
-    """The backups of one VM that stay, by id, each with the rules that keep it.
+    """Return the IDs of one VM's backups to keep, each with the rules that keep it.
 
-    Every rule keeps the newest whole one. One that is damaged, or dated in the future, takes the
-    place of no other.
+    Every rule keeps the newest intact backup. A backup that is damaged or dated in the future does
+    not count towards any rule.
     """
-    newest_first = sorted(backups, key=lambda one: (one.at_ms, one.id), reverse=True)
+    newest_first = sorted(backups, key=lambda backup: (backup.at_ms, backup.id), reverse=True)
     if keep == Retention():
-        return {one.id: ("all are kept",) for one in newest_first}
-    future = [one for one in newest_first if one.at_ms > now_ms + CLOCKS_DIFFER_MS]
+        return {backup.id: ("all are kept",) for backup in newest_first}
+    future = [backup for backup in newest_first if backup.at_ms > now_ms + CLOCKS_DIFFER_MS]
     past = newest_first[len(future) :]
-    whole = [one for one in past if one.whole]
-    found: dict[str, tuple[str, ...]] = {one.id: ("dated in the future",) for one in future}
-    found |= {one.id: ("last",) for one in whole[: keep.last]}
+    whole = [backup for backup in past if backup.whole]
+    found: dict[str, tuple[str, ...]] = {backup.id: ("dated in the future",) for backup in future}
+    found |= {backup.id: ("last",) for backup in whole[: keep.last]}
     for rule, period_of in _PERIODS.items():
         newest: dict[Hashable, Dated] = {}
-        for one in whole:
-            day = datetime.fromtimestamp(one.at_ms // 1000, zone).date()
-            newest.setdefault(period_of(day), one)
-        for one in list(newest.values())[: getattr(keep, rule)]:
-            found[one.id] = (*found.get(one.id, ()), rule)
-    # What can be saved of a damaged one may be worth having, as long as it would have stayed.
-    oldest_ms = min((one.at_ms for one in whole if one.id in found), default=0)
-    return found | {one.id: ("damaged",) for one in past if not one.whole and one.at_ms > oldest_ms}
+        for backup in whole:
+            day = datetime.fromtimestamp(backup.at_ms // 1000, zone).date()
+            newest.setdefault(period_of(day), backup)
+        for backup in list(newest.values())[: getattr(keep, rule)]:
+            found[backup.id] = (*found.get(backup.id, ()), rule)
+    # A damaged backup may be partly recoverable, so keep it within the retained time span.
+    oldest_ms = min((backup.at_ms for backup in whole if backup.id in found), default=0)
+    return found | {
+        backup.id: ("damaged",) for backup in past if not backup.whole and backup.at_ms > oldest_ms
+    }

@@ -1,4 +1,4 @@
-"""From a state and the wish to have a node's VMs back to the plan for them. Pure."""
+"""Plans the migrations that bring VMs back to a node after a drain. Pure."""
 
 from __future__ import annotations
 
@@ -27,15 +27,13 @@ from blixard.state.silence import why_unknown
 
 
 def due_back(state: ClusterState, node: str, which: Returning) -> list[VmRecord]:
-    """The VMs that return to a node, as they will be once they are at rest: those that were put on
-    it by name first.
-    """
+    """Return the VMs to migrate back, in settled form; VMs with this home node come first."""
     found = {vm.uuid: vm for vm in state.vms.values() if vm.home == node}
     if which is Returning.ALL:
         drains = (
-            one
-            for one in reversed(state.operations_sorted())
-            if one.kind is OperationKind.DRAIN_NODE and one.source == node and one.ended
+            drain
+            for drain in reversed(state.operations_sorted())
+            if drain.kind is OperationKind.DRAIN_NODE and drain.source == node and drain.ended
         )
         last = next(drains, None)
         for step in () if last is None or last.plan is UNSET else last.plan.steps:
@@ -54,11 +52,10 @@ def plan_return(
     *,
     uncordon: bool = False,
 ) -> Planned:
-    """How a node gets its VMs back. That some cannot come is no failure: they run where they are.
+    """Plan the return of a node's VMs. VMs that cannot return keep running and are not an error.
 
-    :param uncordon: whether it takes VMs again with that.
-
-    :raises BlixardError: where the node takes no VMs.
+    :param uncordon: whether to uncordon the node as well.
+    :raises BlixardError: if the node is cordoned or unreachable.
     """
     check_node(state, node)
     uncordons = uncordon and node in state.cordons
@@ -81,7 +78,7 @@ def plan_return(
         steps.append(step)
     if all(step.way is PlannedWay.LEAVE for step in steps):
         return Planned(c.UncordonNode(node=node) if uncordons else None, tuple(stay))
-    one = operation(OperationKind.RETURN_VMS, steps, terms)
+    planned = operation(OperationKind.RETURN_VMS, steps, terms)
     notes = (*stay, *replica_warnings.on_plan(state, steps))
-    one = replace(one, target=node, notes=notes)
-    return Planned(c.BeginPlan(operation=one, uncordon=uncordons), notes)
+    planned = replace(planned, target=node, notes=notes)
+    return Planned(c.BeginPlan(operation=planned, uncordon=uncordons), notes)

@@ -1,4 +1,4 @@
-"""Plans for several VMs: what drains, returns and balancing have in common. Pure."""
+"""Provides the multi-VM planning shared by drain, return and rebalance. Pure."""
 
 from __future__ import annotations
 
@@ -32,23 +32,22 @@ from blixard.state.cluster import ClusterState
 from blixard.state.cordons import is_on
 
 AT_ONCE_MAX = 1000
-"""So many VMs move at a time at most; the nodes' own settings allow fewer."""
+"""Upper limit for concurrent migrations. The nodes' own settings allow fewer."""
 NAMED = 10
-"""So many VMs are named where the others are counted."""
+"""Number of items that a message names before it only counts the rest."""
 
 
 class Measured(NamedTuple):
-    """What a VM's node says of it: the bytes that it has on disks, and why its guest cannot move
-    while it runs.
-    """
+    """Facts from a VM's node: disk usage in bytes, and why live migration is impossible."""
 
     bytes: int = 0
     why_not_live: str = ""
 
 
 class Planned(NamedTuple):
-    """The command that begins what was planned, None where nothing is to be done; and what follows
-    from it, or cannot be. The operation in it has no id yet.
+    """The command that starts a plan (None: nothing to do), and the plan's warnings.
+
+    The operation in the command has no ID yet.
     """
 
     body: c.BeginPlan | c.CordonNode | c.UncordonNode | None
@@ -57,11 +56,11 @@ class Planned(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Terms:
-    """What is to be kept to when several VMs move.
+    """Constraints and inputs for a multi-VM plan.
 
-    `measured` is by the VM's UUID, without those whose node did not answer; so is `barred`: the
-    nodes to which policies forbid the caller to bring it. `every`: the reasons are to say why a VM
-    does not go to each of the other nodes; that takes long for many VMs in a large cluster.
+    `measured` is keyed by VM UUID and omits VMs whose node did not respond. `barred`, also by UUID,
+    has the target nodes that policies forbid to the caller. `every` requests an explanation for
+    each rejected node, which is slow for many VMs in a large cluster.
     """
 
     at_once: int = AT_ONCE_MAX
@@ -73,7 +72,7 @@ class Terms:
 
 
 def check_node(state: ClusterState, node: str) -> None:
-    """:raises BlixardError: NOT_FOUND where there is none of that name."""
+    """Raise BlixardError (NOT_FOUND) if there is no node of that name."""
     if node not in state.nodes:
         known = ", ".join(sorted(state.nodes))
         raise BlixardError(
@@ -82,14 +81,14 @@ def check_node(state: ClusterState, node: str) -> None:
 
 
 def hardest(vm: VmRecord) -> tuple[int, bool, str]:
-    """Sorts the VMs that are the hardest to place first, and then those without a home."""
+    """Return a sort key: the most memory first, and among equals VMs without a home node."""
     return -taken(vm).memory_mib, vm.home is not UNSET, vm.name
 
 
 def moved(
     state: ClusterState, vm: VmRecord, target: str, terms: Terms
 ) -> tuple[StepRecord, ClusterState]:
-    """The step that moves a VM, and the state after it. :raises BlixardError: why it cannot."""
+    """Return a VM's migration step and the resulting state. :raises BlixardError: if refused."""
     measured = terms.measured.get(vm.uuid, Measured())
     barred = _barred(state, vm, terms, measured.bytes)
     if target in barred:
@@ -100,30 +99,31 @@ def moved(
         target=target,
         force=terms.force,
         barred=barred,
-        part_of=PLAN if target else "",  # VMs that belong together leave one node by one
+        part_of=PLAN if target else "",  # VMs with affinity follow each other to one node
     )
-    one = plan_move(state, move).operation
-    if one.way is MigrationWay.LIVE and measured.why_not_live:
+    migration = plan_move(state, move).operation
+    if migration.way is MigrationWay.LIVE and measured.why_not_live:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} cannot move while it runs: {measured.why_not_live}",
         )
-    others = () if target or not terms.every else _elsewhere(state, vm, one, barred)
+    others = () if target or not terms.every else _elsewhere(state, vm, migration, barred)
     step = StepRecord(
         vm=vm.uuid,
         name=vm.name,
-        way=PlannedWay(one.way.value),
-        target=one.target,
-        reason="; ".join((_why_there(state, vm, one.target), *one.notes, *others)),
+        way=PlannedWay(migration.way.value),
+        target=migration.target,
+        reason="; ".join((_why_there(state, vm, migration.target), *migration.notes, *others)),
         barred=tuple(sorted(terms.barred.get(vm.uuid, ()))) or UNSET,
         bytes=bytes_of(vm, terms),
     )
-    return step, with_vm_on(state, vm, one.target, disk_bytes=measured.bytes)
+    return step, with_vm_on(state, vm, migration.target, disk_bytes=measured.bytes)
 
 
 def _barred(state: ClusterState, vm: VmRecord, terms: Terms, disk_bytes: int) -> Mapping[str, str]:
-    """The nodes that are out of the question for a VM, with the reasons: for what the state does
-    not know.
+    """Return the nodes excluded by policy or by measured disk size, with the reasons.
+
+    The cluster state contains neither of these inputs.
     """
     found = dict.fromkeys(terms.barred.get(vm.uuid, ()), FORBIDDEN)
     per_mille = state.placement_rules.free_disk_per_mille
@@ -138,7 +138,7 @@ def _barred(state: ClusterState, vm: VmRecord, terms: Terms, disk_bytes: int) ->
 
 
 def bytes_of(vm: VmRecord, terms: Terms) -> int | UnsetType:
-    """What a move copies: what the VM has on disks, and the memory of a guest that is on."""
+    """Return the bytes that a migration copies: disk usage, plus memory if the guest is on."""
     measured = terms.measured.get(vm.uuid)
     if measured is None:
         return UNSET
@@ -148,21 +148,21 @@ def bytes_of(vm: VmRecord, terms: Terms) -> int | UnsetType:
 def _why_there(state: ClusterState, vm: VmRecord, node: str) -> str:
     if vm.home == node:
         return "its home"
-    has = load(state, node)
-    return f"{format_mib(max(0, has.most_memory_mib - has.memory_mib))} free there"
+    usage = load(state, node)
+    return f"{format_mib(max(0, usage.most_memory_mib - usage.memory_mib))} free there"
 
 
 def _elsewhere(
-    state: ClusterState, vm: VmRecord, one: OperationRecord, barred: Mapping[str, str]
+    state: ClusterState, vm: VmRecord, migration: OperationRecord, barred: Mapping[str, str]
 ) -> Iterator[str]:
-    """Why a VM does not go to other nodes."""
-    chosen = choose_target(state, vm, one.way, barred=barred, every=True)
+    """Yield the reasons why other nodes were rejected for a VM."""
+    chosen = choose_target(state, vm, migration.way, barred=barred, every=True)
     for node, error in list(chosen.refusals.items())[:NAMED]:
         yield f"not {node}: {error.message}"
 
 
 def staying(vm: VmRecord, unmovable: Unmovable, why: str) -> StepRecord:
-    """What becomes of a VM that cannot go."""
+    """Return the step for a VM that cannot migrate: shut it down or leave it."""
     if unmovable is Unmovable.SHUT_DOWN and is_on(vm):
         return StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.SHUT_DOWN, reason=why)
     leave = PlannedWay.LEAVE

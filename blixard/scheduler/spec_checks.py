@@ -1,4 +1,4 @@
-"""What a VM's spec has to keep to, new or changed. Pure."""
+"""Checks the constraints on a new or changed VM spec. Pure."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _SINCE = {
 
 
 def check_fits(node: NodeRecord, spec: VmSpec) -> None:
-    """Whether a node has as much memory as a VM can come to have."""
+    """Check that a node has enough memory for the VM's maximum memory."""
     if spec.most_memory_mib > node.memory_mib:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
@@ -35,15 +35,15 @@ def check_fits(node: NodeRecord, spec: VmSpec) -> None:
 
 
 def check_known_to_all(state: ClusterState, spec: VmSpec) -> None:
-    """Whether every member can read what the spec says."""
+    """Check that the cluster's feature level supports every field that the spec sets."""
     for name, level in _SINCE.items():
-        said = getattr(spec, name) != getattr(_EMPTY, name)
-        if said and (reason := why_not_yet(state, level)):
+        is_set = getattr(spec, name) != getattr(_EMPTY, name)
+        if is_set and (reason := why_not_yet(state, level)):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=f"spec.{name}")
 
 
 def check_limits(spec: VmSpec, given: frozenset[str]) -> None:
-    """Whether the guest is to have no more than its limits; names the field that was given."""
+    """Check vCPUs and memory against their maximums; the error names the field that was given."""
     for name, limit_name in (("vcpus", "max_vcpus"), ("memory_mib", "max_memory_mib")):
         have, limit = getattr(spec, name), getattr(spec, limit_name)
         if not limit or have <= limit:

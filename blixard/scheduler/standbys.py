@@ -1,7 +1,7 @@
-"""Which nodes keep the standby copies of a VM. Pure.
+"""Chooses the nodes that store a VM's replicas. Pure.
 
-A holder stays one as long as no other node would be better for a reason that matters: a copy costs
-a whole disk's transfer.
+A replica stays on its node unless another node is better for an important reason, because a new
+replica costs a full transfer of the disks.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from blixard.state.cluster import ClusterState
 from blixard.state.silence import silent_since, why_unknown
 
 SILENT_MS = 600_000
-"""A holder that has not answered for so long is replaced; a reboot takes less."""
+"""A replica node that is unreachable for this long is replaced. A reboot takes less time."""
 _PLACE = ("region", "zone")
-"""The labels of a node that say what it may fail together with."""
+"""The node labels that define a failure domain."""
 _REASONS_SHOWN = 3
 
 
 class _Rank(NamedTuple):
-    """Of a node as the next holder; the least is the best."""
+    """Sort key of a candidate replica node; the lowest is the best."""
 
     unfit: bool
     in_its_zone: bool
@@ -45,27 +45,29 @@ class _Rank(NamedTuple):
 
 
 def holders(state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int) -> tuple[str, ...]:
-    """The nodes that are to have a copy now: those that were chosen, then those that they replace.
+    """Return the nodes that should have a replica: the chosen nodes, then nodes being replaced.
 
-    These keep theirs until as many of the chosen ones are whole as the VM is to have.
+    A node being replaced keeps its replica until the chosen nodes have enough complete replicas.
 
-    :param size_bytes: what a new copy would take.
+    :param size_bytes: the space that a new replica would take.
     """
     wanted = vm.spec.protect.copies
     chosen = _kept(state, vm, now_ms) or _chosen(state, vm, size_bytes, now_ms)
-    whole = [one.node for one in vm.kept_standbys if one.is_whole and one.node != vm.node]
+    whole = [
+        replica.node for replica in vm.kept_standbys if replica.is_whole and replica.node != vm.node
+    ]
     lacking = wanted - sum(node in whole for node in chosen)
     return (*chosen, *[node for node in whole if node not in chosen][:lacking])
 
 
 def remark(state: ClusterState, vm: VmRecord) -> str:
-    """In what the places of a VM's copies fall short, in words; '' where they do not."""
-    nodes = [one.node for one in vm.kept_standbys]
+    """Describe how the placement of a VM's replicas falls short; '' if it does not."""
+    nodes = [replica.node for replica in vm.kept_standbys]
     if len(nodes) < vm.spec.protect.copies:
         others = (node for node in sorted(state.nodes) if node != vm.node and node not in nodes)
         reasons = _reasons(state, vm, others)
         if reasons is None:
-            return ""  # its node is about to choose one
+            return ""  # the VM's node is about to choose a replica node
         more = "no other node" if not nodes else "no further node"
         return f"{more} can keep a copy" + (f": {'; '.join(reasons)}" if reasons else "")
     here = _place(state, vm.node)
@@ -78,10 +80,10 @@ def remark(state: ClusterState, vm: VmRecord) -> str:
 
 
 def _reasons(state: ClusterState, vm: VmRecord, nodes: Iterator[str]) -> list[str] | None:
-    """Why the first of these nodes cannot keep a copy; None where one of those can."""
+    """Return why the first few `nodes` cannot store a replica; None if one of them can."""
     found = []
     for node, _ in zip(nodes, range(_REASONS_SHOWN), strict=False):
-        size = max((one.size_bytes for one in vm.kept_standbys), default=0)
+        size = max((replica.size_bytes for replica in vm.kept_standbys), default=0)
         if not (why := _why_not(state, vm, node, size, state.clock_ms)):
             return None
         found.append(why)
@@ -89,8 +91,8 @@ def _reasons(state: ClusterState, vm: VmRecord, nodes: Iterator[str]) -> list[st
 
 
 def _kept(state: ClusterState, vm: VmRecord, now_ms: int) -> list[str]:
-    """The holders, where no other node has to be looked at; else none."""
-    nodes = [one.node for one in vm.kept_standbys]
+    """Return the current replica nodes if no other node needs to be considered, else []."""
+    nodes = [replica.node for replica in vm.kept_standbys]
     places = {_place(state, node) for node in (vm.node, *nodes)}
     if len(nodes) != vm.spec.protect.copies:
         return []
@@ -104,18 +106,18 @@ def _chosen(state: ClusterState, vm: VmRecord, size_bytes: int, now_ms: int) -> 
         return []
     here, ranks = _place(state, vm.node), {}
     for node in state.nodes:
-        has = vm.standby_on(node)
+        replica = vm.standby_on(node)
         unfit = node == vm.node or bool(_why_not(state, vm, node, size_bytes, now_ms))
-        if unfit and (has is None or node == vm.node):
+        if unfit and (replica is None or node == vm.node):
             continue
         ranks[node] = _Rank(
             unfit=unfit,
             in_its_zone=_place(state, node) == here,
             in_a_holders_zone=False,
-            not_whole=has is None or not has.is_whole,
-            new=has is None,
+            not_whole=replica is None or not replica.is_whole,
+            new=replica is None,
             cordoned=node in state.cordons,
-            no_memory=has is None and bool(capacity.why_no_room(state, node, vm, on=True)),
+            no_memory=replica is None and bool(capacity.why_no_room(state, node, vm, on=True)),
             holds=len(state.holdings.get(node, ())),
             drawn=hashlib.sha256(f"{vm.uuid}/{node}".encode()).digest(),
         )
@@ -132,22 +134,22 @@ def _chosen(state: ClusterState, vm: VmRecord, size_bytes: int, now_ms: int) -> 
 
 
 def _why_not(state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_ms: int) -> str:
-    """Why a node is no good place for a copy. Who has one is judged more leniently."""
-    has, since = vm.standby_on(node), silent_since(state, node)
-    if since and (has is None or now_ms - since >= SILENT_MS):
+    """Return why a node is unsuitable for a replica. Current replica nodes get more leeway."""
+    replica, since = vm.standby_on(node), silent_since(state, node)
+    if since and (replica is None or now_ms - since >= SILENT_MS):
         return why_unknown(state, node)
     if why := _why_not_run(state, vm, node):
         return why
-    if has is not None and not has.error.startswith(FULL):
-        return ""  # a disk that is nearly full is no reason while the changes still arrive
-    needed = has.size_bytes if has else size_bytes
+    if replica is not None and not replica.error.startswith(FULL):
+        return ""  # a nearly full disk is acceptable while changes still arrive
+    needed = replica.size_bytes if replica else size_bytes
     return _why_no_replica_disk(state, node, needed) or capacity.why_no_disk(
         state, node, vm, brings=needed
     )
 
 
 def _why_no_replica_disk(state: ClusterState, node: str, needed_bytes: int) -> str:
-    """Why a replica does not fit, if the node keeps replicas on a separate file system."""
+    """Return why a replica does not fit, if the node has a separate file system for replicas."""
     room = state.rooms.get(node)
     if room is None or room.replica_disk is UNSET:
         return ""
@@ -159,12 +161,12 @@ def _why_no_replica_disk(state: ClusterState, node: str, needed_bytes: int) -> s
 
 
 def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:
-    """Why the VM could never be started there."""
-    there = state.nodes[node]
-    if vm.spec.most_memory_mib > there.memory_mib:
-        return f"node {node} has {there.memory_mib} MiB, the VM needs {vm.spec.most_memory_mib}"
+    """Return why the VM could never start on the node; '' if it could."""
+    record = state.nodes[node]
+    if vm.spec.most_memory_mib > record.memory_mib:
+        return f"node {node} has {record.memory_mib} MiB, the VM needs {vm.spec.most_memory_mib}"
     for nic in vm.spec.nics:
-        if nic.network not in there.all_networks:
+        if nic.network not in record.all_networks:
             return f"there is no network {nic.network} on node {node}"
     try:
         for key, _ in vm.images:
@@ -172,7 +174,7 @@ def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:
                 check_at_hand(state, image, node, "")
     except BlixardError as error:
         return error.message
-    return why_not_labelled(state, vm, node) or why_not_started(vm, there, state.platforms)
+    return why_not_labelled(state, vm, node) or why_not_started(vm, record, state.platforms)
 
 
 def _has_one_zone(state: ClusterState) -> bool:

@@ -1,6 +1,6 @@
-"""States that are not so yet: a VM elsewhere, or done with what it is about. Pure.
+"""Builds hypothetical states for planning, such as a VM on another node. Pure.
 
-What is planned for several VMs is decided one by one, each on the state that the former ones leave.
+A multi-VM plan decides one VM at a time, each on the state that the previous steps produce.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.silence import why_unknown
 
 PLAN = "planned"
-"""The id, which no real one has, of what is being planned."""
+"""Placeholder ID of the operation being planned. No real operation has this ID."""
 
 _AT_REST: Mapping[Power, VmState] = {
     Power.RUNNING: VmState.RUNNING,
@@ -38,7 +38,7 @@ _AT_REST: Mapping[Power, VmState] = {
 
 
 def at_rest(vm: VmRecord) -> VmRecord:
-    """A VM as it will be once its orders are carried out, and no operation has it any more."""
+    """Return a VM as it will be once it has reached its desired state and no operation uses it."""
     report = vm.report
     if not vm.settled or report.state is VmState.CREATING:
         state = _AT_REST[vm.power]
@@ -47,16 +47,18 @@ def at_rest(vm: VmRecord) -> VmRecord:
 
 
 def supposed(state: ClusterState, vms: Iterable[VmRecord], *, emptied: str = "") -> ClusterState:
-    """The state in which several VMs are about to move, as the operation `PLAN`: no disk is being
-    copied, and nodes that answer have removed what older moves left there.
+    """Return the state in which `vms` are about to migrate as the operation `PLAN`.
 
-    :param emptied: the node that is cordoned for it.
+    In that state no clone is in progress, and reachable nodes have removed the leftovers of earlier
+    migrations.
+
+    :param emptied: the node to treat as cordoned.
     """
     operations, cordons = state.operations, state.cordons
-    for one in operations.values():
-        left = tuple(node for node in one.leftovers if why_unknown(state, node))
-        if left != one.leftovers:
-            operations = operations.insert(one.id, replace(one, left_on=left or UNSET))
+    for operation in operations.values():
+        left = tuple(node for node in operation.leftovers if why_unknown(state, node))
+        if left != operation.leftovers:
+            operations = operations.insert(operation.id, replace(operation, left_on=left or UNSET))
     steps = tuple(StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in vms)
     plan = OperationRecord(
         id=PLAN,
@@ -77,14 +79,14 @@ def supposed(state: ClusterState, vms: Iterable[VmRecord], *, emptied: str = "")
 def with_vm_on(
     state: ClusterState, vm: VmRecord, node: str, *, disk_bytes: int = 0
 ) -> ClusterState:
-    """The state in which a VM, as it is given here, is on a node.
+    """Return the state in which the given VM record is on `node`.
 
-    :param disk_bytes: what it brings there.
+    :param disk_bytes: the disk space that the VM takes on that node.
     """
-    there, volumes = replace(vm, node=node), state.volumes
+    placed, volumes = replace(vm, node=node), state.volumes
     if disk_bytes and (room := state.rooms.get(node)) is not None:
         less = replace(room, free_mib=max(0, room.free_mib - -(-disk_bytes // MIB)))
         state = replace(state, rooms=state.rooms.insert(node, less))
     for disk in vm.spec.disks:
         volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=node))
-    return vm_table.put(replace(state, volumes=volumes), there)
+    return vm_table.put(replace(state, volumes=volumes), placed)

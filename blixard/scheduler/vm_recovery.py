@@ -1,4 +1,4 @@
-"""From a state and the wish to recover a VM to the command that does it. Pure."""
+"""Plans the failover of a VM to one of its replicas. Pure."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _STARTED_UNSEEN = (
 
 
 class Planned(NamedTuple):
-    """The command, and what its caller is told."""
+    """The failover command, and the summary for the caller."""
 
     body: RecoverVm
     told: VmRecovery
@@ -52,12 +52,13 @@ def plan_recovery(
     force: bool,
     stays_off: bool | None = None,
 ) -> Planned:
-    """The recovery of a VM whose host is off, or else has lost its disk.
+    """Plan the failover of a VM whose host is off or has lost the VM's disk.
 
-    :param node: whose copy to take; '' for the newest. An older one is taken by name alone.
-    :param stays_off: whether the guest had shut itself down; None: as `state` says. A caller that
-        stops the guest for the failover must find this out first.
-    :raises BlixardError: why it cannot be; the field concerned is named.
+    :param node: the node whose replica to use; '' for the newest. An older replica is used only if
+        its node is named.
+    :param stays_off: whether the guest had shut itself down; None to derive this from `state`. A
+        caller that stops the guest for the failover must determine this first.
+    :raises BlixardError: if the failover is impossible; the error names the field.
     """
     if reason := why_not_recovered(state, vm, host_is_off=host_is_off):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
@@ -66,13 +67,15 @@ def plan_recovery(
     stays_off = stays_off and state.level >= INTEGRITY_LEVEL
     copies = _copies(state, vm, node, host_is_off=host_is_off)
     candidates = []
-    for copy in (one for one in copies if one.taken_at_ms == copies[0].taken_at_ms):
+    for copy in (replica for replica in copies if replica.taken_at_ms == copies[0].taken_at_ms):
         new = as_recovered(state, vm, copy, power_there(vm, stays_off=stays_off))
         candidates.append((copy, new, list(_objections(state, vm, new))))
     refusals = []
     # Among replicas of the same age, force overrides an objection only if each node has one.
     for copy, new, against in sorted(candidates, key=lambda candidate: bool(candidate[2])):
-        if refused := next((one for one in against if one.grave or not force), None):
+        if refused := next(
+            (objection for objection in against if objection.grave or not force), None
+        ):
             refusals.append(refused.reason + ("" if refused.grave else "; force overrides that"))
             continue
         body = RecoverVm(
@@ -83,20 +86,20 @@ def plan_recovery(
             forced=bool(against),
             stays_off=stays_off or UNSET,
         )
-        overridden = (f"overridden: {one.reason}" for one in against)
+        overridden = (f"overridden: {objection.reason}" for objection in against)
         notes = (*_notes(state, vm, new, copy), *overridden)
         current = bool(copy.at_rest) and copy.at_rest == vm.rest
         if current and host_is_off:
             notes = (*notes, _STARTED_UNSEEN.format(node=vm.node))
         off_since = current and not host_is_off
         return Planned(body, replace(told(new), notes=notes, off_since=off_since))
-    older = ", ".join(one.node for one in copies[len(refusals) :])
+    older = ", ".join(replica.node for replica in copies[len(refusals) :])
     why = "; ".join(refusals) + (f". Other copies, taken by name, are on {older}" if older else "")
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
 
 
 def told(vm: VmRecord) -> VmRecovery:
-    """The recovery that has brought a VM to its node."""
+    """Return the summary of the failover that brought a VM to its current node."""
     assert vm.recovery, "it had one"
     return VmRecovery(
         name=vm.name,
@@ -111,7 +114,7 @@ def told(vm: VmRecord) -> VmRecovery:
 def _copies(
     state: ClusterState, vm: VmRecord, node: str, *, host_is_off: bool
 ) -> list[StandbyRecord]:
-    """Those that come into question, the best first. :raises BlixardError: where none does."""
+    """Return the candidate replicas, best first. :raises BlixardError: if there are none."""
     whole = newest(state, vm)
     if node and node not in state.nodes:
         why = f"there is no node {node} (nodes: {', '.join(sorted(state.nodes))})"
@@ -123,16 +126,16 @@ def _copies(
             f"blixard vm backup restore {vm.name} --replace{fenced}"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
-    if found := [one for one in whole if node in {"", one.node}]:
+    if found := [replica for replica in whole if node in {"", replica.node}]:
         return found
-    where = ", ".join(one.node for one in whole)
+    where = ", ".join(replica.node for replica in whole)
     why = f"node {node} has no whole copy of VM {vm.name}: look on {where}"
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
 
 
 def _objections(state: ClusterState, vm: VmRecord, new: VmRecord) -> Iterator[Objection]:
-    """What speaks against the node of `new`. Its disk has room: the files are there."""
-    there = state.nodes[new.node]
+    """Yield objections to the node of `new`. Disk space is not checked: the replica is there."""
+    target = state.nodes[new.node]
     general = placement.objections(state, new, new.node)
     cordoned = why_cordoned(state, new.node)
     for objection in general:
@@ -141,19 +144,19 @@ def _objections(state: ClusterState, vm: VmRecord, new: VmRecord) -> Iterator[Ob
             yield Objection(f"node {new.node} is cordoned", "node", grave=False)
         elif objection.field != placement.ROOM:
             yield objection
-    if why := why_not_started(new, there, state.platforms):
+    if why := why_not_started(new, target, state.platforms):
         yield Objection(why, "node")
-    for refusal in between(new, state.nodes[vm.node], there, on=False).refusals:
+    for refusal in between(new, state.nodes[vm.node], target, on=False).refusals:
         yield Objection(refusal.message, "node")
-    if new.spec.most_memory_mib > there.memory_mib:
+    if new.spec.most_memory_mib > target.memory_mib:
         needs = f"VM {vm.name} needs {new.spec.most_memory_mib} MiB"
-        yield Objection(f"{needs}, and node {there.name} has {there.memory_mib}", "node")
+        yield Objection(f"{needs}, and node {target.name} has {target.memory_mib}", "node")
     if why := capacity.why_no_memory(state, new.node, new):
         yield Objection(why, "node", grave=state.placement_rules.enforced)
 
 
 def _notes(state: ClusterState, vm: VmRecord, new: VmRecord, copy: StandbyRecord) -> Iterator[str]:
-    """What the VM does not have at its new node, and what is otherwise there."""
+    """Yield notes on the differences and losses that the VM has on its new node."""
     for other in newest(state, vm):
         if other.taken_at_ms > copy.taken_at_ms:
             silent = ", which does not answer" if why_unknown(state, other.node) else ""
@@ -162,7 +165,7 @@ def _notes(state: ClusterState, vm: VmRecord, new: VmRecord, copy: StandbyRecord
         if disk not in new.spec.disks:
             yield f"volume {disk.volume} is not in the copy: it is detached, and stays on {vm.node}"
     if vm.kept_snapshots:
-        names = ", ".join(one.name for one in vm.kept_snapshots)
+        names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         yield f"snapshots are not in a copy: the VM no longer has {names}"
     for was, now in ((vm.spec.cdrom, new.spec.cdrom), (vm.spec.drivers, new.spec.drivers)):
         if was != now:

@@ -1,6 +1,6 @@
-"""Decisions on VMs: from a state and a wish to the command that fulfils it. Pure.
+"""Plans changes to an existing VM: spec, power state, tenant and deletion. Pure.
 
-The one way in is :func:`blixard.scheduler.plan.plan`.
+The entry point is :func:`blixard.scheduler.plan.plan`.
 """
 
 from __future__ import annotations
@@ -32,17 +32,21 @@ _EMPTY = VmSpec()
 
 
 class Wish(Struct, frozen=True, kw_only=True):
-    """What a caller wants of one VM. `given` names the fields of `spec` that count.
+    """The desired state of one VM, as requested by a caller.
 
-    `action` RESUME or RESET, with `state` STARTED, is refused for a VM that is off. `clone_of`
-    (for a VM that is not there) and `new_name` are names of VMs. Of nodes that are as good, `asked`
-    gets a new VM; `on_node` is where that has to be. `home` is the node that the VM returns to,
-    '' the one that it has, '*' none. `user_data` is the fingerprint of the spec's.
-    `tenant` is whose a new VM will be; of a clone '' where it is its source's. It goes to no node
-    of `barred`, unless it has to. `give_to` is the tenant that a VM which is there goes to; empty:
-    it stays where it is. `platform` is what a VM which is there is to have from its next start on;
-    None: what it had. `explain`: say of each node why it gets a new VM or not. `from_snapshot` is
-    the one of `clone_of` whose disks a clone gets.
+    - `given`: the fields of `spec` that the caller set.
+    - `action`: RESUME or RESET, with `state` STARTED; refused for a VM that is off.
+    - `clone_of`: the name of the VM to clone, if this VM does not exist yet.
+    - `from_snapshot`: the snapshot of `clone_of` whose disks the clone gets.
+    - `new_name`: the name to rename the VM to.
+    - `asked`: the node that wins a tie for a new VM. `on_node`: the node that a new VM must be on.
+    - `home`: the node that the VM returns to; '' keeps the current home, '*' removes it.
+    - `user_data`: the fingerprint of the spec's user-data.
+    - `tenant`: the tenant of a new VM; for a clone, '' means the source's tenant.
+    - `barred`: nodes that the scheduler must not choose; does not apply if the node is fixed.
+    - `platform`: the platform of an existing VM from its next start; None for no change.
+    - `give_to`: the tenant to transfer an existing VM to; '' for no transfer.
+    - `explain`: report for each node why it was or was not chosen for a new VM.
     """
 
     spec: VmSpec
@@ -67,7 +71,7 @@ class Wish(Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True)
 class _Order:
-    """A power order and the word for it."""
+    """A power state change and the word that describes it in a plan."""
 
     word: str
     power: Power
@@ -80,7 +84,7 @@ _UPDATES = {
     "user_data": "update user_data, which cloud-init reads at a first boot alone: after "
     "'cloud-init clean' in a guest that has booted, the next one is that"
 }
-"""What an update comes to, where its field does not say it."""
+"""Action texts for updates whose effect is not obvious from the field name."""
 
 _NOTHING = Handover((), ())
 _START = _Order("start", Power.RUNNING)
@@ -93,9 +97,9 @@ _RESET = _Order("reset", Power.RUNNING, PowerAction.RESET)
 
 
 class Declared(NamedTuple):
-    """What a VM is declared to be; `user_data` is a fingerprint, as in VmRecord.
+    """A VM's desired state; `user_data` is a fingerprint, as in VmRecord.
 
-    `tenant` and `home` are named where they are to change.
+    `tenant` and `home` are set only if they change.
     """
 
     spec: VmSpec
@@ -106,11 +110,11 @@ class Declared(NamedTuple):
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """The command (None: nothing to do), the VM before and after, and the steps in words.
+    """The command (None: nothing to do), the VM before and after, and the actions as text.
 
-    What is new in the command has no UUID yet, and its user-data is not sealed for it: who proposes
-    it draws them (`blixard.services.drawing`). `nodes` say where a new VM goes and, if that is to
-    be explained, why not elsewhere.
+    New objects in the command have no UUID yet, and user-data is not encrypted yet: the proposer
+    does both (`blixard.services.drawing`). `nodes` reports the node chosen for a new VM and, if
+    requested, why other nodes were not chosen.
     """
 
     body: c.Body | None
@@ -123,14 +127,14 @@ class Plan(Struct, frozen=True, kw_only=True):
 
 
 def given_fields(spec: VmSpec, mask: tuple[str, ...]) -> frozenset[str]:
-    """The fields that count: those in the mask or, without one, those that are not empty."""
+    """Return the fields that the caller set: the mask, or without a mask all non-empty fields."""
     if mask:
         return frozenset(mask)
     return frozenset([field.name for field in differing(_EMPTY, spec) if field.name != "name"])
 
 
 def delete(record: VmRecord | None, wish: Wish) -> Plan:
-    """The VM's removal; nothing to do for one that is gone or going."""
+    """Plan the deletion of a VM. Nothing to do if the VM is gone or already being deleted."""
     hurry = record is not None and wish.force and not record.stop_force
     if record is None or (record.deleting and not hurry):
         return Plan(body=None)
@@ -145,13 +149,13 @@ def delete(record: VmRecord | None, wish: Wish) -> Plan:
 
 
 def taken(vm: VmRecord, field: str) -> BlixardError:
-    """The refusal of a name that a VM has."""
+    """Return the error for a name that this VM already has."""
     being = "is being deleted" if vm.deleting else "exists already"
     return BlixardError(Code.ALREADY_EXISTS, f"VM {vm.name} {being}", field=field)
 
 
 def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
-    """An existing VM's new fields and power. :raises BlixardError: why it cannot have them."""
+    """Plan new fields and power state for an existing VM. :raises BlixardError: if refused."""
     if record.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -170,7 +174,7 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
         if reason := why_not_yet(state, c.USER_DATA_LEVEL):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.user_data")
         changed.append(BY_NAME["user_data"])
-        spec = replace(spec, user_data=wish.spec.user_data)  # sealed by who proposes this
+        spec = replace(spec, user_data=wish.spec.user_data)  # the proposer encrypts it
     for field in changed:
         if change_of(field, record.spec, spec) is Change.NEVER:
             raise BlixardError(
@@ -255,7 +259,7 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
 
 
 def _home(state: ClusterState, record: VmRecord, wish: Wish) -> str | msgspec.UnsetType:
-    """The node that the VM is to return to, '' for none; UNSET where that stays as it is."""
+    """Return the VM's new home node: '' for none, UNSET for no change."""
     if not wish.home or state.level < c.PLACEMENT_LEVEL:
         return msgspec.UNSET
     home = "" if wish.home == ANY_NODE else wish.home
@@ -263,7 +267,7 @@ def _home(state: ClusterState, record: VmRecord, wish: Wish) -> str | msgspec.Un
 
 
 def _misplaced(state: ClusterState, record: VmRecord, spec: VmSpec) -> tuple[str, ...]:
-    """A warning where a VM does not keep its new placement: nobody moves it for that."""
+    """Return a warning if the VM violates its new placement rules; it is not migrated for that."""
     if spec.placement == record.spec.placement:
         return ()
     why = placement.why_elsewhere(state, replace(record, spec=spec))
@@ -271,10 +275,10 @@ def _misplaced(state: ClusterState, record: VmRecord, spec: VmSpec) -> tuple[str
 
 
 def _merged(state: ClusterState, record: VmRecord, wish: Wish) -> VmSpec:
-    """The record's spec with the given fields replaced; equal in meaning stays equal in form."""
+    """Return the VM's spec with the given fields replaced. Equivalent values stay unchanged."""
     if "image" in wish.given:
         check_unmoved(state, record, wish.spec.image)
-    # User-data is compared by its fingerprint: the record's is sealed, and stays as it is.
+    # User-data is compared by fingerprint: the stored value is encrypted and stays unchanged.
     values = {name: getattr(wish.spec, name) for name in wish.given - {"user_data"}}
     if "placement" in values:
         values["placement"] = wish.spec.placement.in_order()
@@ -293,7 +297,7 @@ def _merged(state: ClusterState, record: VmRecord, wish: Wish) -> VmSpec:
 
 
 def _means_the_same(record: VmRecord, name: str, value: object) -> bool:
-    """Whether a wished value is another way to say what the VM has."""
+    """Return whether a requested value is equivalent to the VM's current value."""
     if name == "image":
         wanted, version, sha256 = validate.image_reference(str(value))
         if sha256:
@@ -308,21 +312,21 @@ def _means_the_same(record: VmRecord, name: str, value: object) -> bool:
 
 
 def seen_power(record: VmRecord) -> Power:
-    """The power a person would say the VM has: what it is, or is about to become."""
+    """Return the power state as a user sees it: the current state, or the imminent state."""
     state = record.state
     if state is VmState.PAUSED:
         return Power.PAUSED
     if state is VmState.RUNNING and not record.settled:
-        return record.power  # a pause not yet carried out shows the guest as it is
+        return record.power  # until a pending pause takes effect, the state is still RUNNING
     if state in _ON or (state is VmState.CREATING and record.power is Power.RUNNING):
         return Power.RUNNING
     return Power.STOPPED
 
 
 def _order(record: VmRecord, wish: Wish) -> _Order | None:
-    """The power order that fulfils the wish; None where nothing has to be ordered.
+    """Return the power change that the request needs, or None.
 
-    :raises BlixardError: FAILED_PRECONDITION for what only a guest that is on can do.
+    :raises BlixardError: FAILED_PRECONDITION if the action needs a guest that is on.
     """
     seen = seen_power(record)
     if wish.action is PowerAction.RESET:
@@ -347,12 +351,12 @@ def _order(record: VmRecord, wish: Wish) -> _Order | None:
 
 
 def _went_off(record: VmRecord) -> bool:
-    """Whether a guest is off although the last order was to be on: a stop is then recorded."""
+    """Return whether a guest is off although its desired state is on. A stop is then recorded."""
     return record.state is VmState.STOPPED and record.power is not Power.STOPPED
 
 
 def reverting(record: VmRecord, snapshot: str) -> BlixardError:
-    """The refusal of what cannot be asked of a VM that is about to go back to a snapshot."""
+    """Return the error for a request that conflicts with a pending snapshot revert."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"VM {record.name} is being reverted to snapshot {snapshot}: wait until it is",
