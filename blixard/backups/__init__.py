@@ -1,1 +1,17 @@
-"""Stores of VM backups: directories of verified, deduplicated pieces. See docs/backups.md."""
+"""Implements VM backup stores: directories of verified, deduplicated chunks.
+
+A chunk (``piece`` in identifiers) is up to 64 KiB of data, named by its BLAKE3 digest. A block list
+is a chunk with the digests of 256 consecutive blocks. Chunks are stored in pack files, and a
+manifest names the block lists of one backup. Start with `blixard.backups.directory` (file layout)
+and `blixard.backups.stores` (entry point). See also docs/backups.md.
+
+Writing a backup proceeds as follows:
+
+1. `Stores.visit` opens the store with its own thread; `blixard.backups.store_io` does the file IO.
+2. The writer takes a lease (`blixard.backups.lease`), which protects the packs that it reuses.
+3. `blixard.backups.disk_copy` reads the changed blocks of each disk and updates the block lists.
+4. `blixard.backups.pieces` skips chunks that the store has and writes the rest to new packs.
+5. The manifest is written last, so a backup appears only when it is complete.
+
+`blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.
+"""

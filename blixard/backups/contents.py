@@ -1,4 +1,4 @@
-"""Disks and files as lists of pieces: written, checked and read. Everything here blocks."""
+"""Writes, checks and reads disks and files as block lists of chunks. Every function blocks."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _NO_LIST = UNWRITTEN * LIST_BLOCKS
 
 
 def patched(pieces: Pieces, old: str, runs: Mapping[int, bytes], zeros: int = 0) -> str:
-    """Keep blocks, and a list that has them; its name.
+    """Store blocks and the updated block list, and return the list's digest.
 
-    :param old: the list that says what the other blocks are; '' where all are unwritten.
-    :param runs: blocks in a row, by the place of the first in the list.
+    :param old: the digest of the list with the other blocks; '' if they are all unwritten.
+    :param runs: runs of consecutive blocks, by the index of the first block in the list.
     :param zeros: has a bit set for each block that is all zeros.
     :raises Damaged:
     """
@@ -44,13 +44,13 @@ def patched(pieces: Pieces, old: str, runs: Mapping[int, bytes], zeros: int = 0)
 
 
 def of_bytes(pieces: Pieces, data: bytes) -> Content:
-    """Keep something small."""
+    """Store data that fits into a single block list."""
     assert len(data) <= LIST_SPAN
     return Content(len(data), {0: patched(pieces, "", {0: data})} if data else {})
 
 
 class FileCopy:
-    """Keeps a file step by step, and hashes it."""
+    """Stores a file in steps, and hashes the file."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -59,9 +59,9 @@ class FileCopy:
         self.lists: dict[int, str] = {}
 
     def step(self, pieces: Pieces) -> None:
-        """The next list's worth."""
+        """Store the next block list's worth of the file."""
         length = min(LIST_SPAN, self.size_bytes - self.done_bytes)
-        with self._path.open("rb") as file:  # each time: a step may outlast who asked for it
+        with self._path.open("rb") as file:  # reopened each time: a step may outlive its caller
             hole = self._is_hole(file.fileno(), length)
             data = bytes(length) if hole else os.pread(file.fileno(), length, self.done_bytes)
         self.sha256.update(data)
@@ -77,34 +77,34 @@ class FileCopy:
 
 
 def is_whole(pieces: Pieces, content: Content) -> bool:
-    """Whether a new backup can count on all of its pieces."""
+    """Return whether a new backup can reuse all chunks of `content`."""
     with suppress(Damaged):
         return not any(pieces.lacking([name, *needs]) for name, needs in lists_of(pieces, content))
     return False
 
 
 def lists_of(pieces: Pieces, content: Content) -> Iterator[tuple[bytes, list[bytes]]]:
-    """Each list's name, and the pieces that it needs. :raises Damaged:"""
+    """Yield the digest of each block list and the chunks that it refers to. :raises Damaged:"""
     for name in map(bytes.fromhex, content.lists.values()):
         yield name, manifest.pieces_in(pieces.get(name))
 
 
 def rewrite_lacking(pieces: Pieces, content: Content) -> None:
-    """Copy the pieces that only damaged packs have into a new pack. :raises Damaged:"""
+    """Copy the chunks that only damaged packs have into a new pack. :raises Damaged:"""
     for name, needs in lists_of(pieces, content):
         for digest, piece in _read_lacking(pieces, [name, *needs]).items():
             pieces.put(digest, piece)
 
 
 def check_known_damage(pieces: Pieces, content: Content) -> None:
-    """Read only the pieces that no sound pack has. :raises Damaged: if any cannot be read."""
+    """Read only the chunks that no intact pack has. :raises Damaged: if any cannot be read."""
     data_bytes(pieces, content)
 
 
 def data_bytes(pieces: Pieces, content: Content) -> int:
-    """About how much of it is neither unwritten nor zeros.
+    """Return roughly how many bytes of `content` are neither unwritten nor zeros.
 
-    :raises Damaged: also if a piece is missing, or is damaged in a pack that is known to be.
+    :raises Damaged: also if a chunk is missing, or is damaged in a pack that is marked as damaged.
     """
     blocks = 0
     for _, needs in lists_of(pieces, content):
@@ -124,9 +124,9 @@ def _read_lacking(pieces: Pieces, digests: Sequence[bytes]) -> dict[bytes, bytes
 def runs_of(
     pieces: Pieces, content: Content, place: int, most: int
 ) -> list[tuple[int, bytes | int]]:
-    """What a list says is written, in order: offsets with their data, or with a length of zeros.
+    """Return a block list's written runs in order, as (offset, data) or (offset, zero length).
 
-    :param most: no data is longer; whole blocks.
+    :param most: the maximum length of a data run; a multiple of the block size.
     :raises Damaged:
     """
     listed = pieces.get(bytes.fromhex(content.lists[place]))
@@ -150,7 +150,7 @@ def runs_of(
 
 
 def span_of(pieces: Pieces, content: Content, place: int) -> bytes:
-    """All that a list of a file stands for. :raises Damaged:"""
+    """Return the bytes of a file that one block list covers. :raises Damaged:"""
     start = place * LIST_SPAN
     data = bytearray(min(LIST_SPAN, content.size_bytes - start))
     for offset, run in runs_of(pieces, content, place, LIST_SPAN) if place in content.lists else ():

@@ -1,13 +1,13 @@
-"""The files of a store. Everything here blocks, and raises OSError.
+"""Accesses the files of a store. Every function blocks and may raise OSError.
 
 ::
 
-    blixard-store.json       that this is a store, its format and its id
-    backups/NAME.UUID.ID     a manifest, written after all that it needs
+    blixard-store.json       marks the directory as a store; holds its format and ID
+    backups/NAME.UUID.ID     a manifest, written after all packs that it needs
     packs/ab/ab12...-000000  a pack
-    work/                    leases, marks and the scrub's progress; not worth copying
+    work/                    leases, marks and the scrub's progress; need not be copied
 
-No file outside `work` ever changes. Files with other names are left alone.
+Files outside `work` are immutable. Files with other names are ignored.
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ class _Marker(msgspec.Struct):
 
 
 class Directory:
-    """A store that is there.
+    """An existing store directory.
 
-    :param tick: called between any two steps of long work, which it may end by raising.
-    :raises BlixardError: FAILED_PRECONDITION where it is not, or cannot be understood.
+    :param tick: called between the steps of long work; it may raise to abort the work.
+    :raises BlixardError: FAILED_PRECONDITION if the store is missing or has an unusable marker.
     """
 
     def __init__(self, name: str, path: StorePath, tick: Callable[[], None]) -> None:
@@ -71,32 +71,32 @@ class Directory:
         self.id = marker.id
 
     def free_bytes(self) -> int | None:
-        """None where the file system does not say."""
+        """Return the free space, or None if the file system does not report it."""
         return self.path.free_bytes()
 
     def labels(self) -> list[Label]:
-        """The backups, in the order of their ids."""
+        """Return the labels of all backups, ordered by ID."""
         found = (manifest.read_label(name) for name in self._backups.names())
-        return sorted(filter(None, found), key=lambda one: (one.id, one.uuid))
+        return sorted(filter(None, found), key=lambda label: (label.id, label.uuid))
 
     def manifest_path(self, label: Label) -> StorePath:
-        """Where it is, or would be."""
+        """Return the path of a backup's manifest, whether or not it exists."""
         return self._backups / label.file
 
     def head(self, label: Label) -> Head:
-        """:raises Damaged:"""
+        """Read the head of a manifest. :raises Damaged:"""
         return self._read(self.manifest_path(label), partial(_head, label))
 
     def manifest(self, label: Label) -> Manifest:
-        """:raises Damaged:"""
+        """Read a complete manifest. :raises Damaged:"""
         return self._read(self.manifest_path(label), partial(_manifest, label))
 
     def pack_path(self, pack: str) -> StorePath:
-        """Where it is, or would be."""
+        """Return the path of a pack, whether or not it exists."""
         return self._packs / pack[:2] / pack
 
     def pack_names(self) -> list[str]:
-        """The names of all packs, in order."""
+        """Return the names of all packs, sorted."""
         found: list[str] = []
         for part in self._packs.names():
             if re.fullmatch("[0-9a-f]{2}", part):
@@ -105,11 +105,11 @@ class Directory:
         return sorted(found)
 
     def packs(self) -> dict[str, int]:
-        """The size of each."""
+        """Return the size of every pack, by name."""
         return self.pack_sizes(self.pack_names())
 
     def pack_sizes(self, wanted: Iterable[str]) -> dict[str, int]:
-        """The sizes of these packs. Packs that are gone are left out."""
+        """Return the sizes of the given packs. Missing packs are omitted."""
         found: dict[str, int] = {}
         for part, group in groupby(sorted(wanted), key=lambda pack: pack[:2]):
             names = list(group)
@@ -119,7 +119,7 @@ class Directory:
         return found
 
     def entries(self, pack: str) -> list[Entry]:
-        """What it holds. :raises Damaged:"""
+        """Read a pack's table of chunks. :raises Damaged:"""
         return self._read(self.pack_path(pack), _entries)
 
     def retrying(self, read: Callable[[], T]) -> T:
@@ -155,7 +155,7 @@ class Directory:
 
 
 def initialise(path: StorePath) -> bool:
-    """Make a directory a store; whether it was none. Its parent has to be there."""
+    """Make a directory a store; return False if it already is one. The parent must exist."""
     make(path)
     if (path / MARKER).exists():
         return False
@@ -171,7 +171,7 @@ def initialise(path: StorePath) -> bool:
 
 
 def make(directory: StorePath) -> None:
-    """Make a directory that is missing, durably; never its parents."""
+    """Durably create a directory if it is missing, but never its parents."""
     with suppress(FileExistsError):
         directory.mkdir()
         directory.parent.sync()

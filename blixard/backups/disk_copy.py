@@ -1,4 +1,4 @@
-"""A disk on its way into a store, over as many checkpoints as it takes."""
+"""Copies a disk into a store, over as many checkpoints as it takes."""
 
 from __future__ import annotations
 
@@ -17,44 +17,44 @@ _RUN = re.compile(f"1{{1,{READ_BYTES_MAX // BLOCK_BYTES}}}")
 
 
 class DiskCopy:
-    """What the store has of a disk, and which blocks are owed: those are as of no checkpoint.
+    """The stored part of a disk, and the dirty ("owed") blocks that still have to be copied.
 
-    :param had: the disk as of the checkpoint that the first reading names; None where unknown.
+    :param had: the stored disk at the checkpoint that the first read is relative to, or None.
     """
 
     def __init__(self, had: Content | None) -> None:
         self._size_bytes = None if had is None else had.size_bytes
         self._lists = {} if had is None else dict(had.lists)
-        # By a list's place, a bit for each block: those to read, and those that are zeros.
+        # By block list index, two bitmaps: the blocks to read, and the blocks that are zeros.
         self._owed: dict[int, tuple[int, int]] = {}
         self.incremental = had is not None
 
     @property
     def content(self) -> Content:
-        """The disk, once nothing is owed."""
+        """The stored disk. Valid only when no block is dirty."""
         assert self._size_bytes is not None
         assert not self._owed
         return Content(self._size_bytes, dict(self._lists))
 
     @property
     def places(self) -> list[int]:
-        """The lists in which something is owed."""
+        """The indexes of the block lists that have dirty blocks."""
         return sorted(self._owed)
 
     @property
     def owed_bytes(self) -> int:
-        """How much is to be read."""
+        """The number of bytes still to read."""
         return sum(data.bit_count() for data, _ in self._owed.values()) * BLOCK_BYTES
 
     def begin(self, reader: DiskReader) -> None:
-        """Owe what has changed until a new checkpoint too."""
+        """Mark the blocks that changed up to a new checkpoint as dirty too."""
         old, size = self._size_bytes, reader.size_bytes
         self._size_bytes = size
         if not reader.incremental or old is None or old > size:
             self._lists, self._owed, self.incremental = {}, {}, False
-            if reader.incremental:  # since something that the store does not have
+            if reader.incremental:  # relative to a base that the store does not have
                 self._owe(Extent(0, size))
-        elif old < size and old % BLOCK_BYTES:  # its last block has become longer
+        elif old < size and old % BLOCK_BYTES:  # the last block has grown
             self._owe(Extent(old - old % BLOCK_BYTES, 1))
         for extent in reader.extents:
             self._owe(extent)
@@ -62,7 +62,7 @@ class DiskCopy:
     async def pay(
         self, place: int, reader: DiskReader, visit: Visit, read: Callable[[int], None]
     ) -> None:
-        """Read and keep what is owed in one list. If that is cut off, all of it stays owed."""
+        """Copy the dirty blocks of one block list. If interrupted, all of them stay dirty."""
         data, zeros = self._owed[place]
         runs = {}
         for first, count in _runs(data):
@@ -93,6 +93,6 @@ class DiskCopy:
 
 
 def _runs(bits: int) -> Iterator[tuple[int, int]]:
-    """The first and the number of blocks in a row that one call can read."""
+    """Yield the first block and length of each run of set bits, limited to one read's size."""
     for match in _RUN.finditer(f"{bits:b}"[::-1]):
         yield match.start(), len(match[0])

@@ -1,7 +1,7 @@
-"""What is known about damage in a store, from the files in its `work`. Everything here blocks.
+"""Reads and writes a store's known damage, kept in its `work` directory. Every function blocks.
 
-The knowledge is kept in the store and not in the cluster's state, so all nodes and clusters that
-share a store see the same.
+The information is kept in the store and not in the cluster's state, so that all nodes and clusters
+that share a store see the same.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Health(NamedTuple):
 
 
 def read_health(directory: Directory) -> Health:
-    """Reads no pack, and lists the backups only if any is marked."""
+    """Return the store's health. Reads no pack, and lists backups only if any is marked."""
     backups = marks.damaged_backups(directory)
     if backups:
         backups &= set(directory.labels())

@@ -1,7 +1,7 @@
-"""Which piece is in which pack: a node's cache of the packs' tables. Everything here blocks.
+"""Caches which chunk is in which pack, from the packs' tables. Every function blocks.
 
-It is an SQLite file in the node's own data directory, so that a backup reads only the tables that
-are new, and a large store takes no memory. Nothing is lost with it.
+The index is an SQLite file in the node's data directory, so a backup reads only new tables and a
+large store needs no memory. The index can be deleted without losing data.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ _BUSY_SECONDS = 100.0
 
 
 class Index:
-    """One user's connection. Its methods raise sqlite3.Error.
+    """One connection to the index. Its methods raise sqlite3.Error.
 
-    :param path: None for one that begins empty, and goes with `close`.
-    :param alive: called now and then during a long query.
+    :param path: None for a temporary index that starts empty and is discarded by `close`.
+    :param alive: called periodically during a long query.
     """
 
     def __init__(self, path: Path | None, alive: Callable[[], None]) -> None:
@@ -49,29 +49,29 @@ class Index:
             raise
 
     def close(self) -> None:
-        """End the connection."""
+        """Close the connection."""
         self._db.close()
 
     def packs(self) -> dict[str, int]:
-        """The size of each pack that it knows."""
+        """Return the size of each indexed pack, by name."""
         return dict(self._db.execute("SELECT name, size FROM packs"))
 
     def add(self, pack: str, size: int, entries: Iterable[Entry]) -> None:
-        """Take in a pack's table, unless another user was faster."""
+        """Add a pack's table, unless another connection has already added it."""
         with self._db:
             row = self._db.execute("INSERT OR IGNORE INTO packs VALUES (NULL, ?, ?)", (pack, size))
             if row.rowcount:
-                rows = [(one[0], row.lastrowid, *one[1:]) for one in entries]
+                rows = [(entry[0], row.lastrowid, *entry[1:]) for entry in entries]
                 self._db.executemany("INSERT OR IGNORE INTO pieces VALUES (?, ?, ?, ?, ?)", rows)
 
     def forget(self, packs: Iterable[str]) -> None:
-        """Drop packs that are gone."""
+        """Remove packs that no longer exist from the index."""
         with self._db:
-            self._db.executemany("DELETE FROM packs WHERE name = ?", [(one,) for one in packs])
+            self._db.executemany("DELETE FROM packs WHERE name = ?", [(pack,) for pack in packs])
             self._db.execute("DELETE FROM pieces WHERE pack NOT IN (SELECT id FROM packs)")
 
     def find(self, digests: Sequence[bytes]) -> Iterator[tuple[str, Entry]]:
-        """All places of these pieces."""
+        """Yield every pack and entry that holds one of these chunks."""
         select = (
             "SELECT name, digest, offset, length, compressed "
             "FROM pieces CROSS JOIN packs ON id = pack"
@@ -80,17 +80,17 @@ class Index:
             yield row[0], Entry(*row[1:])
 
     def note(self, digests: Iterable[bytes]) -> None:
-        """Keep pieces in mind, for this user alone."""
+        """Add chunks to the noted set, a temporary table private to this connection."""
         with self._db:
-            rows = [(one,) for one in digests]
+            rows = [(digest,) for digest in digests]
             self._db.executemany("INSERT OR IGNORE INTO noted VALUES (?)", rows)
 
     def noted(self, digests: Sequence[bytes]) -> set[bytes]:
-        """Those of them that are kept in mind."""
+        """Return the given digests that are in the noted set."""
         return {row[0] for row in self._among("SELECT digest FROM noted", digests)}
 
     def noted_bytes(self, packs: Iterable[str]) -> dict[str, int]:
-        """How much of each of these packs is noted; a piece counts in the first that has it."""
+        """Return the noted bytes per pack. A chunk counts only in the first pack that has it."""
         self._choose(packs)
         return dict(
             self._db.execute(
@@ -101,7 +101,7 @@ class Index:
         )
 
     def lacks_none(self, packs: Iterable[str]) -> bool:
-        """Whether these packs have all that is noted."""
+        """Return whether these packs contain every noted chunk."""
         self._choose(packs)
         lacking = self._db.execute(
             "SELECT 1 FROM noted WHERE NOT EXISTS (SELECT 1 FROM pieces CROSS JOIN chosen "
@@ -113,7 +113,7 @@ class Index:
         with self._db:
             self._db.execute("DELETE FROM chosen")
             choose = "INSERT INTO chosen SELECT id FROM packs WHERE name = ?"
-            self._db.executemany(choose, [(one,) for one in packs])
+            self._db.executemany(choose, [(pack,) for pack in packs])
 
     def _among(self, select: str, digests: Sequence[bytes]) -> Iterator[Any]:
         for at in range(0, len(digests), _AT_ONCE):
@@ -123,7 +123,7 @@ class Index:
 
 
 def discard(path: Path) -> None:
-    """Remove an index that is damaged."""
+    """Delete a damaged index."""
     for suffix in ("", "-wal", "-shm"):
         with suppress(OSError):
             path.with_name(path.name + suffix).unlink()

@@ -1,8 +1,8 @@
-"""Who is at work in a store: a directory in `work` for each. Everything here blocks.
+"""Implements leases on a store, each a directory in `work`. Every function blocks.
 
-Whatever its holder adds to the store or takes from it is renamed out of or into that directory. So
-who takes the directory away from a holder that seems dead has stopped it for certain, whatever the
-clocks say, and no file system's locks are needed.
+A lease holder adds or removes files only by renaming them out of or into its lease directory. So
+removing the directory of a holder that seems dead reliably fences that holder, regardless of clock
+errors and without file system locks.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ _ALIVE = "alive"
 class Purpose(StrEnum):
     """What a lease is for."""
 
-    WRITE = "write"  # its holder counts on the packs that it has found
-    PRUNE = "prune"  # its holder removes packs, and is the only one
-    SCRUB = "scrub"  # its holder verifies the store, and is the only one; it protects no pack
+    WRITE = "write"  # the holder relies on the packs that it has found
+    PRUNE = "prune"  # exclusive; the holder removes packs
+    SCRUB = "scrub"  # exclusive; the holder verifies the store and protects no pack
 
 
 class Lease:
-    """One that is held until `release`.
+    """A lease, held until `release`.
 
-    :param owner: stands for the node, 8 hex digits.
-    :param held: the names of all leases of this process; this one is among them meanwhile.
+    :param owner: 8 hex digits that identify the node.
+    :param held: the names of this process's leases; this lease adds itself while it is held.
     """
 
     def __init__(self, directory: Directory, purpose: Purpose, owner: str, held: set[str]) -> None:
@@ -58,18 +58,18 @@ class Lease:
             raise
 
     def keep(self) -> None:
-        """Renew it where that is due. If it is lost, whatever is done by it next says so."""
+        """Renew the lease if due. A lost lease is reported by the next operation that uses it."""
         if time.monotonic() - self._renewed >= RENEW_SECONDS:
             with suppress(OSError):
                 self._renew()
 
     def release(self) -> None:
-        """Give it up; what cannot be removed now expires."""
+        """Release the lease. If its directory cannot be removed now, the lease expires later."""
         self._path.remove_tree()
         self._held.discard(self.name)
 
     def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
-        """Have a file appear whole, and durably."""
+        """Write a file atomically and durably."""
         draft = self._path / "draft"
         try:
             draft.create(parts)
@@ -84,7 +84,7 @@ class Lease:
         path.parent.sync()
 
     def remove(self, path: StorePath) -> None:
-        """Remove a file, if it is there."""
+        """Remove a file if it exists."""
         gone = self._path / f"gone-{path.name}"
         try:
             path.rename(gone)
@@ -94,10 +94,10 @@ class Lease:
             gone.unlink()
 
     def others(self, purpose: Purpose) -> set[str]:
-        """The other leases for a purpose; those whose holders are dead are removed."""
+        """Return the other live leases for a purpose, and remove the leases of dead holders."""
         self._check()
         self._renew()
-        now = (self._path / _ALIVE).lstat().st_mtime  # by the clock that dates the others too
+        now = (self._path / _ALIVE).lstat().st_mtime  # the store's clock, as for other leases
         found = set()
         for name in self._directory.work.names():
             if name == self.name or (match := _LEASE.fullmatch(name)) is None:
@@ -135,5 +135,5 @@ class Lease:
 
 
 def wrote(pack: str, leases: Collection[str]) -> bool:
-    """Whether a pack is of one of these leases."""
+    """Return whether a pack was written under one of these leases."""
     return any(name.endswith(pack.partition("-")[0]) for name in leases)

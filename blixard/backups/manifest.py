@@ -1,7 +1,7 @@
-"""The file that says what one backup is made of. Pure.
+"""Encodes and decodes the manifest, the file that describes one backup. Pure.
 
-Three lines: the BLAKE3 of the second (hex), a `Head` and a `Body` as JSON. Who lists backups reads
-the first two.
+A manifest has three lines: the BLAKE3 (hex) of the second line, a `Head` as JSON, and a `Body` as
+JSON. Listing backups reads only the first two lines.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ T = TypeVar("T")
 HEAD_BYTES_MAX = 1 << 20
 BODY_BYTES_MAX = 512 << 20
 LIST_BLOCKS = 256
-"""A list is a piece with the names of so many blocks in a row."""
+"""Number of consecutive blocks whose digests make up one block list, itself a chunk."""
 LIST_SPAN = LIST_BLOCKS * PIECE_BYTES
 UNWRITTEN = bytes(32)
-"""In a list: the block is the image's; zeros where there is no image."""
+"""Block list entry: the block comes from the image, or is zeros if there is no image."""
 ZEROS = b"\xff" * 32
-"""In a list: the block is all zeros."""
+"""Block list entry: the block is all zeros."""
 
 _UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _FILE = re.compile(rf"([a-z0-9-]{{1,63}})\.({_UUID})\.({ID_PATTERN})")
@@ -42,7 +42,7 @@ _Hex = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 
 
 class Label(NamedTuple):
-    """What the name of a manifest's file says: the VM, and the backup's id."""
+    """The fields of a manifest's file name: the VM's name and UUID, and the backup's ID."""
 
     name: str
     uuid: str
@@ -50,13 +50,15 @@ class Label(NamedTuple):
 
     @property
     def file(self) -> str:
-        """That name."""
+        """The manifest's file name."""
         return ".".join(self)
 
 
 class Content(Value, frozen=True):
-    """A disk or a file. `lists` are the names of its lists by their place; where one is left out,
-    all its blocks are UNWRITTEN.
+    """A stored disk or file.
+
+    `lists` maps the index of each block list to its digest. All blocks of an omitted list are
+    UNWRITTEN.
     """
 
     size_bytes: Annotated[int, Meta(ge=0, le=SIZE_MIB_MAX * MIB)] = 0
@@ -64,7 +66,7 @@ class Content(Value, frozen=True):
 
 
 class Image(Value, frozen=True):
-    """What the root disk is built on; `content` is its file."""
+    """The base image of the root disk; `content` is the image file."""
 
     name: str
     version: str
@@ -76,7 +78,7 @@ class Image(Value, frozen=True):
 
 
 class Volume(Value, frozen=True):
-    """A further disk."""
+    """An additional disk."""
 
     name: str
     uuid: str
@@ -84,10 +86,10 @@ class Volume(Value, frozen=True):
 
 
 class Body(Value, frozen=True):
-    """All that a VM is. `spec` is a VmSpec, which only who restores it has to understand.
+    """The complete description of a VM. `spec` is a VmSpec, which is decoded only for a restore.
 
-    `discs` has the SHA-256 of what was in its drives, by their fields of the spec. `checkpoint` is
-    the one at which its disks were read.
+    `discs` maps each CD-ROM field of the spec to the SHA-256 of the inserted image. `checkpoint` is
+    the checkpoint at which the disks were read.
     """
 
     spec: dict[str, Any]
@@ -101,16 +103,16 @@ class Body(Value, frozen=True):
     tpm: Content
 
     def contents(self) -> Iterator[tuple[str, Content]]:
-        """Each, with what it is in words."""
+        """Yield each stored disk or file with a description for messages."""
         yield "its image", self.image.content
         yield "its root disk", self.root
-        yield from ((f"volume {one.name}", one.content) for one in self.volumes)
+        yield from ((f"volume {volume.name}", volume.content) for volume in self.volumes)
         yield "its firmware's variables", self.variables
         yield "its TPM's state", self.tpm
 
 
 class Head(Value, frozen=True):
-    """What a list shows, and what tells whether the rest is whole."""
+    """The summary shown in listings, and the length and checksum of the body."""
 
     backup: VmBackup
     body_bytes: Annotated[int, Meta(ge=1, le=BODY_BYTES_MAX)]
@@ -118,25 +120,25 @@ class Head(Value, frozen=True):
 
 
 class Manifest(NamedTuple):
-    """One backup."""
+    """A decoded manifest."""
 
     backup: VmBackup
     body: Body
 
 
 def label_of(backup: VmBackup) -> Label:
-    """Under which name it is kept."""
+    """Return the label under which a backup is stored."""
     return Label(backup.name, backup.uuid, backup.id)
 
 
 def read_label(file: str) -> Label | None:
-    """None for a file that is no manifest."""
+    """Parse a manifest's file name; return None for any other file name."""
     match = _FILE.fullmatch(file)
     return None if match is None else Label(*match.groups())
 
 
 def written(manifest: Manifest) -> bytes:
-    """The file's content."""
+    """Return the content of the manifest's file."""
     body = msgspec.json.encode(manifest.body) + b"\n"
     head = Head(manifest.backup, len(body), digest_of(body).hex())
     line = msgspec.json.encode(head) + b"\n"
@@ -144,7 +146,7 @@ def written(manifest: Manifest) -> bytes:
 
 
 def read_head(label: Label, first: bytes, second: bytes, size: int) -> Head:
-    """By the first two lines of a file of that size. :raises Damaged:"""
+    """Decode the head from the first two lines of a file of `size` bytes. :raises Damaged:"""
     if first != digest_of(second).hex().encode() + b"\n":
         raise Damaged("has a damaged beginning")
     head = _decoded(second, Head)
@@ -169,11 +171,11 @@ def read_head(label: Label, first: bytes, second: bytes, size: int) -> Head:
 
 
 def read_body(head: Head, data: bytes) -> Body:
-    """By the third line. :raises Damaged:"""
+    """Decode the body from the third line. :raises Damaged:"""
     if digest_of(data).hex() != head.body_blake3:
         raise Damaged("is damaged")
     body = _decoded(data, Body)
-    if tuple(one.name for one in body.volumes) != head.backup.volumes:
+    if tuple(volume.name for volume in body.volumes) != head.backup.volumes:
         raise Damaged("names other volumes than it has")
     for what, content in body.contents():
         if not all(0 <= place * LIST_SPAN < content.size_bytes for place in content.lists):
@@ -184,14 +186,14 @@ def read_body(head: Head, data: bytes) -> Body:
 
 
 def names_in(piece: bytes) -> list[bytes]:
-    """What a list says of each of its blocks. :raises Damaged:"""
+    """Split a block list into its entries, one per block. :raises Damaged:"""
     if len(piece) != LIST_BLOCKS * len(ZEROS):
         raise Damaged("has a list that is none")
     return [piece[at : at + len(ZEROS)] for at in range(0, len(piece), len(ZEROS))]
 
 
 def pieces_in(piece: bytes) -> list[bytes]:
-    """The pieces that a list needs. :raises Damaged:"""
+    """Return the digests of the chunks that a block list refers to. :raises Damaged:"""
     return [name for name in names_in(piece) if name not in {UNWRITTEN, ZEROS}]
 
 

@@ -1,11 +1,11 @@
-"""Marks on packs and backups: files in a store's `work`. Everything here blocks.
+"""Marks packs and backups with files in a store's `work` directory. Every function blocks.
 
-No new backup may count on a marked pack. ``damaged-PACK`` is empty. ``retired-TOKEN`` names packs
-that are about to be removed, one a line, and ``waiting-TOKEN`` the leases that were there when they
-were retired, and have to end first.
+A new backup must not reuse a marked pack. ``damaged-PACK`` is an empty file. ``retired-TOKEN``
+lists packs that are about to be removed, one per line. ``waiting-TOKEN`` lists the leases that
+existed when those packs were retired, which must end before the removal.
 
-``unrestorable-MANIFEST`` says why a backup cannot be restored. It only informs users: a restore
-decides by the pieces.
+``unrestorable-MANIFEST`` holds the reason why a backup cannot be restored. It only informs users: a
+restore checks the chunks itself.
 """
 
 from __future__ import annotations
@@ -29,31 +29,31 @@ _REASON_BYTES_MAX = 1024
 
 
 def damaged(directory: Directory) -> set[str]:
-    """The packs in which somebody has found damage."""
+    """Return the packs that are marked as damaged."""
     names = directory.work.names()
     return {name.removeprefix(_DAMAGED) for name in names if name.startswith(_DAMAGED)}
 
 
 def note_damage(directory: Directory, pack: str) -> None:
-    """So that the next backup writes its pieces anew. A store that is read-only gets none."""
+    """Mark a pack so that the next backup rewrites its chunks. No effect on a read-only store."""
     with suppress(OSError):
         files.make(directory.work)
         damage_path(directory, pack).create(())
 
 
 def damage_path(directory: Directory, pack: str) -> StorePath:
-    """The mark of a damaged pack."""
+    """Return the path of a pack's damage mark."""
     return directory.work / f"{_DAMAGED}{pack}"
 
 
 def damaged_backups(directory: Directory) -> set[Label]:
-    """The backups that are marked as damaged, including deleted ones whose mark is left."""
+    """Return the backups marked as damaged, including deleted backups whose mark remains."""
     names = (name for name in directory.work.names() if name.startswith(_UNRESTORABLE))
     return set(filter(None, (read_label(name.removeprefix(_UNRESTORABLE)) for name in names)))
 
 
 def backup_damage(directory: Directory, label: Label) -> str:
-    """Why a backup is marked as damaged; '' if it is not."""
+    """Return why a backup is marked as damaged; '' if it is not."""
     try:
         text = _backup_mark(directory, label).read(_REASON_BYTES_MAX).decode("ascii", "replace")
     except (FileNotFoundError, Damaged):
@@ -73,7 +73,7 @@ def set_backup_damage(directory: Directory, label: Label, reason: str) -> None:
 
 
 def retired(directory: Directory) -> dict[str, set[str]]:
-    """The packs of each mark, by its token."""
+    """Return the retired packs, by the token of their mark."""
     found = (_RETIRED.fullmatch(name) for name in directory.work.names())
     return {
         match[1]: set(filter(PACK.fullmatch, _lines(directory.work / match[0]) or ()))
@@ -83,14 +83,14 @@ def retired(directory: Directory) -> dict[str, set[str]]:
 
 
 def retire(directory: Directory, lease: Lease, token: str, packs: Iterable[str]) -> None:
-    """Make a mark."""
+    """Mark packs as retired."""
     lease.publish(directory.work / f"retired-{token}", ["\n".join(sorted(packs)).encode()])
 
 
 def is_ripe(directory: Directory, lease: Lease, token: str, writers: set[str]) -> bool:
-    """Whether all have ended who may count on the packs of a mark.
+    """Return whether all writers that may rely on the packs of a retirement mark have ended.
 
-    :param writers: the leases that are there, as seen after the mark was made.
+    :param writers: the write leases that exist, listed after the mark was created.
     """
     path = directory.work / f"waiting-{token}"
     waiting = _lines(path)
@@ -100,7 +100,7 @@ def is_ripe(directory: Directory, lease: Lease, token: str, writers: set[str]) -
 
 
 def lift(directory: Directory, lease: Lease, token: str) -> None:
-    """Remove a mark."""
+    """Remove a retirement mark."""
     for kind in ("waiting", "retired"):
         lease.remove(directory.work / f"{kind}-{token}")
 

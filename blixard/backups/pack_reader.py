@@ -1,4 +1,4 @@
-"""Reads and checks pieces in packs, and marks damaged packs. Everything here blocks."""
+"""Reads and verifies chunks in packs, and marks damaged packs. Every function blocks."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ GONE = {errno.ENOENT, errno.ESTALE}
 
 _OPEN_MAX = 16
 _BATCH = 64
-"""Pieces in one request to the IO process: 4 MiB at most."""
+"""Chunks in one request to the IO process: 4 MiB at most."""
 
 
 class PackReader:
     """Keeps the most recently opened packs open until `close`.
 
-    :param on_damage: is told the name of each pack that turns out to be damaged.
+    :param on_damage: called with the name of each pack that turns out to be damaged.
     """
 
     def __init__(
@@ -37,19 +37,19 @@ class PackReader:
             self._open.popitem()[1].close()
 
     def read(self, pack: str, entries: Sequence[Entry]) -> dict[bytes, bytes]:
-        """The pieces by their names. Those that are gone or damaged are left out."""
+        """Return the chunks by digest. Missing and damaged chunks are omitted."""
         found: dict[bytes, bytes] = {}
         for start in range(0, len(entries), _BATCH):
             batch = entries[start : start + _BATCH]
             try:
                 found |= self._read_checked(pack, batch)
-            except (OSError, Damaged):  # find out which pieces are affected
+            except (OSError, Damaged):  # find out which chunks are affected
                 for entry in batch:
                     found |= self._read_piece(pack, entry)
         return found
 
     def verify(self, pack: str) -> None:
-        """Read a pack's table and all of its pieces."""
+        """Read a pack's table and all of its chunks."""
         try:
             entries = self._directory.entries(pack)
         except Damaged:

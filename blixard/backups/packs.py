@@ -1,11 +1,11 @@
-"""Pieces, and the files that hold many of them. Pure.
+"""Encodes and decodes packs, the files that hold chunks. Pure.
 
-A piece is 64 KiB at most, and is named by its BLAKE3. A pack is::
+A chunk is at most 64 KiB and is named by its BLAKE3 digest. A pack is::
 
     MAGIC
-    the pieces, each as it is or as one Zstandard frame
-    for each piece: its name (32 bytes) and its length here (4), plus 2**31 if it is compressed
-    how many pieces there are (4), and the BLAKE3 of that table (32)
+    the chunks, each uncompressed or as one Zstandard frame
+    for each chunk: its digest (32 bytes) and stored length (4), plus 2**31 if it is compressed
+    the number of chunks (4), and the BLAKE3 of that table (32)
 
 Numbers are little-endian.
 """
@@ -21,7 +21,7 @@ from blake3 import blake3
 MAGIC = b"BLXPACK1"
 PIECE_BYTES = 64 << 10
 PACK_BYTES = 32 << 20
-"""A pack is closed when it has grown to this."""
+"""A pack is closed when it reaches this size."""
 PIECES_MAX = 1 << 16
 TRAILER = struct.Struct("<I32s")
 
@@ -30,11 +30,11 @@ _COMPRESSED = 1 << 31
 
 
 class Damaged(Exception):
-    """What was read is not what was written. The text goes on from the name of the thing."""
+    """Stored data is corrupt. The message is a predicate that follows the object's name."""
 
 
 class Entry(NamedTuple):
-    """Where a piece lies in its pack."""
+    """The location of a chunk in its pack."""
 
     digest: bytes
     offset: int
@@ -43,7 +43,7 @@ class Entry(NamedTuple):
 
 
 def digest_of(data: bytes | memoryview) -> bytes:
-    """The name of a piece."""
+    """Return the digest that names a chunk."""
     return blake3(data).digest()
 
 
@@ -57,11 +57,11 @@ class Pack:
 
     @property
     def full(self) -> bool:
-        """Whether it is time to write it."""
+        """Whether the pack has reached its size or chunk limit."""
         return len(self._data) >= PACK_BYTES or len(self.entries) >= PIECES_MAX
 
     def add(self, digest: bytes, piece: bytes | memoryview) -> None:
-        """Take in a piece that it does not have."""
+        """Add a chunk that is not in the pack yet."""
         small = self._compressor.compress(piece)
         pays = len(small) < len(piece) - len(piece) // 32
         stored = small if pays else piece
@@ -69,21 +69,21 @@ class Pack:
         self._data += stored
 
     def piece(self, digest: bytes) -> bytes:
-        """One that it has taken in."""
+        """Return a chunk that was added to this pack."""
         entry = self.entries[digest]
         return unpacked(entry, bytes(self._data[entry.offset : entry.offset + entry.length]))
 
     def parts(self) -> tuple[bytearray, bytes]:
-        """The file's content."""
+        """Return the file's content: the chunk data, and the table with the trailer."""
         table = b"".join(
-            _ENTRY.pack(one.digest, one.length | _COMPRESSED * one.compressed)
-            for one in self.entries.values()
+            _ENTRY.pack(entry.digest, entry.length | _COMPRESSED * entry.compressed)
+            for entry in self.entries.values()
         )
         return self._data, table + TRAILER.pack(len(self.entries), digest_of(table))
 
 
 def table_bytes(trailer: bytes, size: int) -> int:
-    """How long the table of a pack is, by its last bytes and its size. :raises Damaged:"""
+    """Return the length of a pack's table, from its trailer and file size. :raises Damaged:"""
     if len(trailer) == TRAILER.size:
         count: int = TRAILER.unpack(trailer)[0]
         if count <= PIECES_MAX and len(MAGIC) + count * _ENTRY.size + TRAILER.size <= size:
@@ -92,7 +92,7 @@ def table_bytes(trailer: bytes, size: int) -> int:
 
 
 def entries_of(table: bytes, trailer: bytes, size: int) -> list[Entry]:
-    """What a pack holds. :raises Damaged:"""
+    """Decode and check a pack's table. :raises Damaged:"""
     if digest_of(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
         raise Damaged("has a damaged table")
     found, offset = [], len(MAGIC)
@@ -108,11 +108,11 @@ def entries_of(table: bytes, trailer: bytes, size: int) -> list[Entry]:
 
 
 def unpacked(entry: Entry, stored: bytes) -> bytes:
-    """The piece, checked against its name. :raises Damaged:"""
+    """Return a chunk, decompressed and verified against its digest. :raises Damaged:"""
     piece = stored
     if entry.compressed:
         try:
-            # A frame says how much room it wants, and would get it.
+            # Check the declared size first, because the decompressor allocates that much.
             fits = 0 < zstandard.frame_content_size(stored) <= PIECE_BYTES
             piece = zstandard.decompress(stored) if fits else b""
         except zstandard.ZstdError:

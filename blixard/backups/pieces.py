@@ -1,4 +1,4 @@
-"""The pieces of a store, for one who reads or writes them. Everything here blocks."""
+"""Reads and writes the chunks of a store, with deduplication. Every function blocks."""
 
 from __future__ import annotations
 
@@ -16,17 +16,18 @@ from blixard.backups.pack_reader import PackReader
 from blixard.backups.packs import Damaged, Entry, Pack
 
 SPARE_BYTES = 8 << 20
-"""Left free by who writes: to delete a backup takes some room first."""
+"""Space that writers leave free, because deleting a backup needs some space first."""
 _LOOK_AGAIN_SECONDS = 5.0
 
 
 class Pieces:
-    """Pieces are read from any pack that has them. New ones are left out only where a pack of
-    `sound` has them: those bore no mark at a time when the lease was there, and stay while it is.
+    """One reader's or writer's view of the chunks in a store.
 
-    With `verify_reused` set, such a piece is also read and checked before it is counted on.
+    A chunk is read from any pack that has it. A new chunk is deduplicated only against the packs in
+    `sound`. Those packs were unmarked while the lease was held, so they stay until the lease ends.
+    With `verify_reused` set, a chunk is also read and verified before it is reused.
 
-    :param lease: None for who only reads.
+    :param lease: None for read-only use.
     """
 
     def __init__(self, directory: Directory, index: Index, lease: Lease | None) -> None:
@@ -44,14 +45,14 @@ class Pieces:
         self.look()
 
     def close(self) -> None:
-        """What was not flushed is lost."""
+        """Close the packs. Chunks that were not flushed are lost."""
         self.reader.close()
 
     def look(self) -> None:
-        """See which packs there are now."""
+        """Rescan the packs and update the index."""
         directory = self.directory
         marked = marks.damaged(directory).union(*marks.retired(directory).values())
-        known = self.index.packs()  # first: what others add meanwhile must not count as gone
+        known = self.index.packs()  # read first, so packs added meanwhile do not look deleted
         self.sizes = directory.packs()
         if gone := [pack for pack, size in known.items() if self.sizes.get(pack) != size]:
             self.index.forget(gone)
@@ -69,7 +70,7 @@ class Pieces:
     def ignore_packs_without_table(self) -> None:
         """Stop reading from packs whose table is damaged.
 
-        This node's index may still know their pieces, but no other node could find them.
+        This node's index may still know their chunks, but no other node could find them.
         """
         for pack in marks.damaged(self.directory) & self.sizes.keys():
             try:
@@ -78,7 +79,7 @@ class Pieces:
                 self._ignored.add(pack)
 
     def lacking(self, digests: Sequence[bytes]) -> set[bytes]:
-        """Those of them that cannot be counted on."""
+        """Return the digests of the chunks that cannot be reused from the store."""
         self.directory.tick()
         lacking = set(digests) - self._pack.entries.keys()
         for pack, entries in self._by_pack(self.sound, list(lacking)):
@@ -89,14 +90,14 @@ class Pieces:
         return lacking
 
     def add(self, pieces: Mapping[bytes, bytes | memoryview]) -> None:
-        """Take in those that are lacking, by their names. They are kept once `flush` is done."""
+        """Add the chunks, keyed by digest, that the store lacks. They are durable after `flush`."""
         lacking = self.lacking(list(pieces))
         for digest, piece in pieces.items():
             if digest in lacking:
                 self.put(digest, piece)
 
     def put(self, digest: bytes, piece: bytes | memoryview) -> None:
-        """Take one in, wherever else it may be."""
+        """Add a chunk to the current pack, even if another pack has it."""
         if digest not in self._pack.entries:
             self._pack.add(digest, piece)
             if self._pack.full:
@@ -122,40 +123,43 @@ class Pieces:
         self._pack = Pack()
 
     def drop_damaged(self) -> bool:
-        """Stop counting on packs that were found damaged meanwhile; whether there were any."""
+        """Stop relying on packs marked as damaged meanwhile; return whether any was relied on."""
         self.sound -= marks.damaged(self.directory)
         lost = self._counted_on - self.sound
         self._counted_on -= lost
         return bool(lost)
 
     def check_there(self) -> None:
-        """:raises FileNotFoundError: where a pack that was counted on has been removed by hand."""
+        """Raise FileNotFoundError if a pack that is relied on was removed by hand."""
         for pack in self._counted_on:
             self.directory.tick()
             self.directory.pack_path(pack).lstat()
 
     def get(self, digest: bytes) -> bytes:
-        """A piece. :raises Damaged:"""
+        """Return one chunk. :raises Damaged:"""
         found = self.read([digest])
         if not found:
             raise Damaged("has pieces that are missing or damaged")
         return found[digest]
 
     def read(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Those of them that can be read, each checked."""
-        found = {one: self._pack.piece(one) for one in digests if one in self._pack.entries}
-        found |= self.read_from(self.sizes, [one for one in digests if one not in found])
-        rest = [one for one in digests if one not in found]
+        """Return the requested chunks that can be read, each verified."""
+        found = {
+            digest: self._pack.piece(digest) for digest in digests if digest in self._pack.entries
+        }
+        found |= self.read_from(self.sizes, [digest for digest in digests if digest not in found])
+        rest = [digest for digest in digests if digest not in found]
         waited = time.monotonic() - self._looked_in_vain >= _LOOK_AGAIN_SECONDS
-        if rest and self._lease is None and waited:  # without a lease, pieces move to other packs
+        # Without a lease, pruning can move chunks to other packs.
+        if rest and self._lease is None and waited:
             self.look()
             found |= self.read_from(self.sizes, rest)
-            if any(one not in found for one in rest):
+            if any(digest not in found for digest in rest):
                 self._looked_in_vain = time.monotonic()
         return found
 
     def read_from(self, among: Collection[str], digests: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Those of them that can be read from these packs."""
+        """Return the requested chunks that can be read from the packs in `among`."""
         found: dict[bytes, bytes] = {}
         for pack, entries in self._by_pack(among, digests):
             wanted = [entry for entry in entries if entry.digest not in found]
@@ -165,7 +169,7 @@ class Pieces:
     def _by_pack(
         self, among: Collection[str], digests: Sequence[bytes]
     ) -> list[tuple[str, list[Entry]]]:
-        """Where these packs have the pieces: sound packs first, each in the order of its file."""
+        """Group the chunks' entries by pack: intact packs first, entries in file order."""
         places = sorted(
             (pack not in self.sound, pack, entry.offset, entry)
             for pack, entry in self.index.find(digests)

@@ -1,8 +1,8 @@
-"""Freeing what no backup needs, while other nodes write to the store. Everything here blocks.
+"""Frees the chunks that no backup needs, while other nodes may write. Every function blocks.
 
-A pack goes in two steps. First what is needed of it is copied, and it is retired: no backup that
-begins from then on counts on it. When all that had begun before have ended, what they have come to
-need is copied too, and the pack is removed. So nobody waits for anybody.
+A pack is removed in two steps. First its needed chunks are copied and the pack is retired, so that
+backups that start later do not reuse it. When all earlier backups have ended, the chunks that they
+came to need are copied too, and the pack is removed. Neither side waits for the other.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ from blixard.backups.packs import Damaged
 from blixard.backups.pieces import Pieces
 
 NEEDED_PERCENT = 75
-"""A pack of which less is needed is written anew."""
+"""A pack with a smaller share of needed data is repacked."""
 _AT_ONCE = 256
 _ROUND_BYTES = 1 << 30
-"""So much is copied at most before the old packs go."""
+"""Amount of data that is copied in one round, before the old packs are removed."""
 
 
 class Freed(NamedTuple):
-    """What the store shrank by, and what waits for backups that are being taken.
+    """The bytes freed, and the bytes that cannot be freed until running backups end.
 
-    `hindrance` says why not all was freed; '' where it was.
+    `hindrance` is the reason why pruning was incomplete, or ''.
     """
 
     freed_bytes: int = 0
@@ -39,11 +39,11 @@ class Freed(NamedTuple):
 
 
 class _Unknown(Exception):
-    """Nobody can tell what this backup needs."""
+    """A backup is unreadable, so the chunks that it needs are unknown."""
 
 
 class Pruning:
-    """One run, by the only one that has a lease to PRUNE."""
+    """One pruning run. The caller must hold the only PRUNE lease."""
 
     def __init__(self, directory: Directory, pieces: Pieces, lease: Lease) -> None:
         self._directory, self._pieces, self._lease = directory, pieces, lease
@@ -53,7 +53,7 @@ class Pruning:
         pieces.spare_bytes = 0
 
     def run(self) -> Freed:
-        """Free what can be freed now."""
+        """Free all space that can be freed now."""
         hindrance = ""
         try:
             writers = self._lease.others(Purpose.WRITE)
@@ -74,9 +74,9 @@ class Pruning:
         return Freed(freed, self._waiting_bytes, hindrance)
 
     def _note_needs(self) -> None:
-        """Note the pieces of the backups that were not looked at yet."""
+        """Note the chunks needed by the backups that have not been scanned yet."""
         labels = set(self._directory.labels()) - self._labels
-        self._pieces.look()  # afterwards: their packs were there before them
+        self._pieces.look()  # after listing: a backup's packs exist before its manifest
         for label in sorted(labels):
             try:
                 for _, content in self._directory.manifest(label).body.contents():
@@ -93,13 +93,13 @@ class Pruning:
             self._labels.add(label)
 
     def _rounds(self, writers: Collection[str]) -> list[list[str]]:
-        """The packs that are to go; first those that make room without taking any."""
+        """Group the packs to remove into rounds, starting with packs that need no copying."""
         sizes = self._pieces.sizes
         needed = self._pieces.index.noted_bytes(self._pieces.sound)
         retired = set[str]().union(*marks.retired(self._directory).values())
         rounds: list[list[str]] = [[]]
         copied = _ROUND_BYTES
-        for pack in sorted(sizes.keys() - retired, key=lambda one: (needed.get(one, 0), one)):
+        for pack in sorted(sizes.keys() - retired, key=lambda name: (needed.get(name, 0), name)):
             keeps = needed.get(pack, 0)
             if leases.wrote(pack, writers) or (keeps and not self._is_wasteful(pack, keeps)):
                 continue
@@ -113,7 +113,7 @@ class Pruning:
     def _is_wasteful(self, pack: str, keeps: int) -> bool:
         if keeps * 100 >= self._pieces.sizes[pack] * NEEDED_PERCENT:
             return False
-        try:  # of small pieces, the table is a large part
+        try:  # with small chunks, the table is a large part of the file
             holds = sum(entry.length for entry in self._directory.entries(pack))
         except Damaged:
             return True
@@ -145,14 +145,14 @@ class Pruning:
             marks.lift(directory, lease, token)
 
     def _save(self, pack: str) -> bool:
-        """See to it that sound packs have what is needed of one; whether it can go then."""
+        """Copy a pack's needed chunks to intact packs; return whether the pack can be removed."""
         pieces = self._pieces
         try:
             entries = self._directory.entries(pack)
         except FileNotFoundError:
             return True
         except Damaged:
-            return pieces.index.lacks_none(pieces.sound)  # nobody knows what is in it
+            return pieces.index.lacks_none(pieces.sound)  # the pack's contents are unknown
         needed = pieces.index.noted([entry.digest for entry in entries])
         entries = [entry for entry in entries if entry.digest in needed]
         whole = True
@@ -164,5 +164,5 @@ class Pruning:
             for digest, piece in found.items():
                 pieces.put(digest, piece)
             if any(entry.digest not in found for entry in wanted):
-                whole = False  # it stays: a later backup may bring the piece again
+                whole = False  # keep the pack: a later backup may supply the chunk again
         return whole

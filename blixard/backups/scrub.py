@@ -1,8 +1,8 @@
-"""The periodic verification of a node's backup stores.
+"""Verifies a node's backup stores periodically.
 
-A scrub reads all packs in the order of their names and marks the damaged ones. Then it assesses
-the backups, which finds missing packs and damaged manifests too. A large store takes days, so the
-work is done in slices: after each, the position is saved in the store and any node can continue.
+A scrub reads all packs in name order and marks the damaged packs. Then it assesses the backups,
+which also finds missing packs and damaged manifests. A large store takes days, so the work is done
+in slices: after each slice the position is saved in the store, and any node can continue.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _CLOCK_SKEW_MS = 600_000
 
 
 def scrub_is_due(state: ScrubState, now_ms: int, interval_ms: int) -> bool:
-    """:param interval_ms: 0 turns scrubs off."""
+    """Return whether a scrub is due or unfinished. :param interval_ms: 0 turns scrubs off."""
     if not interval_ms:
         return False
     never = not state.finished_at_ms
@@ -46,7 +46,7 @@ def scrub_is_due(state: ScrubState, now_ms: int, interval_ms: int) -> bool:
 
 
 def assessment_is_due(health: Health, now_ms: int) -> bool:
-    """Whether the marks on backups may no longer follow from the marks on packs."""
+    """Return whether the marks on backups may no longer match the marks on packs."""
     if health.scrub.assessed_packs != _digest(health):
         return True
     stale = _has_passed(health.scrub.assessed_at_ms, now_ms, REASSESS_MS)
@@ -72,13 +72,13 @@ class Scrubber:
         self._interval_ms, self._bytes_per_second = interval_ms, bytes_per_second
 
     async def run(self) -> None:
-        """Until cancelled. The first scrub waits for one poll, so a start causes no load."""
+        """Scrub until cancelled. The first scrub waits for one poll, so startup causes no load."""
         await asyncio.sleep(FIRST_POLL_SECONDS)
         await self._stores.refresh_health(self._name)
         failing = False
         while True:
             # Nodes that claim the store at the same moment both give up, so they must drift apart.
-            await asyncio.sleep(POLL_SECONDS * random.uniform(0.8, 1.0))  # noqa: S311 - no secret
+            await asyncio.sleep(POLL_SECONDS * random.uniform(0.8, 1.0))  # noqa: S311 - only jitter
             try:
                 while await self.step():
                     pass
@@ -89,7 +89,7 @@ class Scrubber:
                 failing = True
 
     async def step(self) -> bool:
-        """Do one slice of what is due; whether more is left. :raises BlixardError:"""
+        """Do one slice of the due work; return whether more is left. :raises BlixardError:"""
         async with self._stores.visit(self._name) as visit:
             health = await self._health(visit)
             due = scrub_is_due(health.scrub, self._now_ms(), self._interval_ms)
@@ -127,7 +127,7 @@ class Scrubber:
         return health
 
     async def _read_packs(self, visit: Visit, cursor: str) -> str:
-        """Verify the packs after `cursor` for one slice; the new cursor, or '' at the end."""
+        """Verify the packs after `cursor` for one slice; return the new cursor, '' at the end."""
         names = await visit.run(lambda store: store.directory.pack_names())
         deadline = time.monotonic() + SLICE_SECONDS
         for pack in (name for name in names if name > cursor):
@@ -144,7 +144,7 @@ class Scrubber:
             await self._paced(visit, partial(_assess_backup, assessor=assessor, label=label))
 
     async def _paced(self, visit: Visit, read: Callable[[Store], int]) -> None:
-        """:param read: returns how many bytes it has read."""
+        """Call `read`, which returns the bytes read, and sleep to keep to the rate limit."""
         started = time.monotonic()
         seconds = await visit.run(read) / self._bytes_per_second
         await asyncio.sleep(max(0.0, started + seconds - time.monotonic()))

@@ -1,4 +1,4 @@
-"""The stores that a node's settings name. No caller names a path."""
+"""Manages a node's configured backup stores. Callers refer to a store by name, never by path."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ from blixard.model.validate import shown
 from blixard.model.vm_backup import VmBackupStore
 
 VISITS_MAX = 64
-"""To one store at a time. Each has a thread here and one in the store's IO process."""
+"""Concurrent visits per store. Each has a thread here and a thread in the store's IO process."""
 AT_ONCE = 4
-"""Backups that a node takes at a time into one store, so a hung store delays no other."""
+"""Concurrent backups per node and store. The limit is per store so a hung one delays no other."""
 PRUNE_TRIES = 20
 
 
 class Stores:
-    """Those of one node.
+    """The backup stores of one node.
 
-    :param indexes: the directory for what it remembers of them.
-    :param owner: says who it is among all nodes of all clusters.
-    :param old_keys: files with the keys that other clusters sealed user-data with.
-    :param on_failure: is told of a defect in a background task.
+    :param indexes: the directory for the node's chunk indexes.
+    :param owner: returns a string that identifies this node among all nodes of all clusters.
+    :param old_keys: files with the keys that other clusters encrypted user-data with.
+    :param on_failure: called on an unexpected exception in a background task.
     """
 
     def __init__(
@@ -56,12 +56,12 @@ class Stores:
         self._processes = {name: IoProcess(name, on_failure) for name in paths}
         self.places = {name: asyncio.Semaphore(AT_ONCE) for name in paths}
         self.images: dict[str, Content] = {}
-        """What images were found to be made of, by their SHA-256."""
+        """Cache of the block lists of images, by the image's SHA-256."""
         self.health: dict[str, Health] = {}
-        """What was last read of each store's damage, for callers that must not wait for a store."""
+        """The last known health of each store, for callers that must not wait for a store."""
 
     def named(self, name: str) -> str:
-        """The store that is meant; '' means the only one. :raises BlixardError:"""
+        """Resolve a store name; '' means the only store. :raises BlixardError:"""
         known = ", ".join(sorted(self.paths))
         if not self.paths:
             raise BlixardError(
@@ -79,15 +79,16 @@ class Stores:
 
     @asynccontextmanager
     async def visit(self, name: str, *, indexed: bool = True) -> AsyncIterator[Visit]:
-        """Work in a store.
+        """Open a store for one job.
 
-        :param indexed: whether to believe what the node remembers of its packs.
-        :raises BlixardError: as `named`; at once where the store is known to hang.
+        :param indexed: whether to use the node's cached index instead of reading every pack's
+            table.
+        :raises BlixardError: as `named`; immediately if the store is known to hang.
         """
         name = self.named(name)
         visits = self._visits[name]
         mounts = _mounts_above(self.paths[name])
-        # Work that is stuck in a mount which has been detached says nothing about the new mount.
+        # A job that is stuck in a detached mount does not mean that the new mount hangs.
         if any(visit.hangs and began_on == mounts for visit, began_on in visits.items()):
             raise silent(name, self.paths[name])
         if len(visits) >= VISITS_MAX:
@@ -95,14 +96,14 @@ class Stores:
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
         index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
-        ours, theirs = socket.socketpair()
-        root = StorePath(self.paths[name], Connection(ours))
+        local_end, process_end = socket.socketpair()
+        root = StorePath(self.paths[name], Connection(local_end))
         visit = Visit(Store(name, root, index if indexed else None, owner, self._held))
         visits[visit] = mounts
         visit.ended.add_done_callback(lambda _: visits.pop(visit))
         try:
-            with theirs:
-                await self._processes[name].attach(theirs)
+            with process_end:
+                await self._processes[name].attach(process_end)
             yield visit
         finally:
             await visit.leave()
@@ -112,12 +113,12 @@ class Stores:
         await asyncio.gather(*(process.close() for process in self._processes.values()))
 
     async def initialise(self, name: str) -> bool:
-        """Make the directory a store; whether it was none. :raises BlixardError:"""
+        """Make the directory a store; return False if it already is one. :raises BlixardError:"""
         async with self.visit(name) as visit:
             return await visit.run(lambda store: files.initialise(store.path))
 
     async def describe(self, name: str) -> VmBackupStore:
-        """How a store is; that it can be written to is tried."""
+        """Return a store's status. Write access is tested by taking a lease."""
         id_, free, problem, health = "", 0, "", Health()
         try:
             async with self.visit(name) as visit:
@@ -146,19 +147,19 @@ class Stores:
                 self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
 
     async def prune(self, name: str, *, tries: int = PRUNE_TRIES) -> Freed:
-        """Free what no backup needs. :raises BlixardError:"""
+        """Free the chunks that no backup needs. :raises BlixardError:"""
         async with self._pruning[self.named(name)], self.visit(name) as visit:
             for left in reversed(range(tries)):
                 if (freed := await visit.run(_pruned)) is not None:
                     self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
                     return freed
-                if left:  # two that came at the same moment have both stepped back
-                    await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - no secret
+                if left:  # two nodes that tried at the same moment have both backed off
+                    await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - only jitter
         return Freed(hindrance="another node is freeing room in the store: prune it again later")
 
 
 def _mounts_above(path: Path) -> list[str]:
-    """The ids of the mounts that contain a path. The kernel answers without asking any of them."""
+    """Return the IDs of the mounts that contain a path, without accessing any of the mounts."""
     try:
         table = Path("/proc/self/mountinfo").read_text(errors="replace")
     except OSError:

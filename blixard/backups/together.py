@@ -1,4 +1,4 @@
-"""A few jobs at a time, so that one is read while another is written."""
+"""Runs a few jobs concurrently, so that reading one overlaps with writing another."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ async def each(
     *,
     until: Callable[[], Coroutine[Any, Any, None]] | None = None,
 ) -> None:
-    """Do them all. The first failure ends the others, and is raised; so does the end of `until`."""
+    """Run `do` for each job. The first failure cancels the other jobs and is raised.
+
+    If `until` returns first, the remaining jobs are cancelled.
+    """
     waiting = iter(jobs)
 
     async def work() -> None:

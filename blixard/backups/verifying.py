@@ -1,4 +1,4 @@
-"""Checks whether backups can be restored, and records the result. Everything here blocks."""
+"""Checks whether backups can be restored, and records the result. Every function blocks."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from blixard.backups.pieces import Pieces
 
 
 class Verifier:
-    """Reads every piece of the backups that it is given, each piece once.
+    """Reads every chunk of the backups that it is given, each chunk once.
 
-    :param read: is told how many bytes were read.
+    :param read: called with the number of bytes read.
     """
 
     def __init__(self, pieces: Pieces, read: Callable[[int], None]) -> None:
@@ -21,7 +21,7 @@ class Verifier:
         self._whole: dict[str, bool] = {}
 
     def check(self, label: Label) -> str | None:
-        """As `problem`, and mark or unmark the backup. None if it was deleted meanwhile."""
+        """Like `problem`, and update the backup's mark. Return None if it was deleted meanwhile."""
         directory = self._pieces.directory
         try:
             problem = self.problem(directory.manifest(label).body)
@@ -35,14 +35,14 @@ class Verifier:
         return problem
 
     def problem(self, body: Body) -> str:
-        """What is wrong with a backup; '' where nothing is."""
-        # All of it is read, so that all damaged packs are marked.
-        hurt = [
-            what
-            for what, content in body.contents()
+        """Return a description of a backup's damage, or '' if it is intact."""
+        # Do not stop at the first error, so that all damaged packs get marked.
+        damaged = [
+            description
+            for description, content in body.contents()
             if sum(not self._is_whole(name) for name in content.lists.values())
         ]
-        return f"pieces of {' and '.join(hurt)} are missing or damaged" if hurt else ""
+        return f"pieces of {' and '.join(damaged)} are missing or damaged" if damaged else ""
 
     def _to_read(self, needs: list[bytes]) -> set[bytes]:
         return set(needs)
@@ -66,8 +66,8 @@ class Verifier:
 class Assessor(Verifier):
     """Works out which backups the known damage affects.
 
-    It trusts packs that have no mark. So it reads only the lists of pieces, and the pieces that no
-    such pack has.
+    Unmarked packs are trusted. So only the block lists are read, and the chunks that no unmarked
+    pack has.
     """
 
     def __init__(self, pieces: Pieces) -> None:

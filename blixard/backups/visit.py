@@ -1,7 +1,8 @@
-"""One piece of work in a store, with a thread of its own.
+"""Runs one job (a visit) on a store in a dedicated thread.
 
 The thread hashes and compresses, and leaves all file operations to the store's IO process (see
-`store_io`). While a mount hangs, the thread waits on its socket, and nothing waits for the thread.
+`blixard.backups.store_io`). While a mount hangs, the thread waits on its socket, and nothing waits
+for the thread.
 """
 
 from __future__ import annotations
@@ -33,17 +34,17 @@ T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 FIRST_SECONDS = 20.0
-"""How long a store may take to show that it is there."""
+"""Timeout for the first response from a store."""
 PATIENCE_SECONDS = 120.0
-"""How long one step may take from then on, such as writing a pack."""
+"""Timeout for each later step, such as writing a pack."""
 _END_SECONDS = 2.0
 
 
 class Store:
-    """What the thread has at hand; each part is opened when it is first needed. It all blocks.
+    """The open store as the visit's thread uses it. Parts open lazily; every method blocks.
 
-    :param index_path: None where each pack's own table is to be read.
-    :param owner: as in Lease; so is `held`.
+    :param index_path: None to read each pack's table instead of using the cached index.
+    :param owner: passed to `Lease`, as is `held`.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class Store:
 
     @property
     def directory(self) -> Directory:
-        """Its files."""
+        """The store's files."""
         if self._directory is None:
             self._directory = Directory(self.name, self.path, self.tick)
             self.patience = PATIENCE_SECONDS
@@ -70,7 +71,7 @@ class Store:
 
     @property
     def pieces(self) -> Pieces:
-        """Its pieces. Who writes takes the lease before."""
+        """The store's chunks. A writer must take its lease before the first access."""
         if self._pieces is None:
             try:
                 self._pieces = self._open_pieces()
@@ -81,30 +82,30 @@ class Store:
         return self._pieces
 
     def take_lease(self, purpose: Purpose) -> Lease:
-        """It is held until `release` or the visit's end."""
+        """Take a lease, which is held until `release` or the end of the visit."""
         self.lease = Lease(self.directory, purpose, self._owner, self._held)
         return self.lease
 
     def release(self) -> None:
-        """Give the lease up."""
+        """Release the lease."""
         lease, self.lease = self.lease, None
         if lease is not None:
             lease.release()
 
     def tick(self) -> None:
-        """Say that the work goes on. :raises BlixardError: where nobody waits for it any more."""
+        """Report progress. :raises BlixardError: if the visit has been abandoned."""
         if self.left:
             raise BlixardError(Code.UNAVAILABLE, "the work was given up")
         self.alive()
 
     def alive(self) -> None:
-        """Say that the work goes on."""
+        """Record a heartbeat and renew the lease if due."""
         self.last_sign = time.monotonic()
         if self.lease is not None:
             self.lease.keep()
 
     def discard_index(self, error: sqlite3.Error) -> bool:
-        """Remove the index if that error says it is damaged; whether it did."""
+        """Delete the index if the error indicates corruption; return whether it was deleted."""
         if type(error) is not sqlite3.DatabaseError or self.index_path is None:
             return False
         _log.warning("a backup store's index is made anew", store=self.name, error=str(error))
@@ -112,7 +113,7 @@ class Store:
         return True
 
     def close(self) -> None:
-        """Let go of everything."""
+        """Close the packs, the index and the connection, and release the lease."""
         with suppress(OSError, sqlite3.Error):
             self._stack.close()
         self.release()
@@ -131,7 +132,7 @@ class Store:
 
 
 class Visit:
-    """Runs calls on a `Store`, one after the other, until `leave`."""
+    """Runs calls on a `Store` sequentially in a thread, until `leave`."""
 
     def __init__(self, store: Store) -> None:
         self.name, self._store = store.name, store
@@ -144,13 +145,13 @@ class Visit:
 
     @property
     def hangs(self) -> bool:
-        """Whether the thread has not been heard of for too long."""
+        """Whether the thread is busy and its last heartbeat is too old."""
         return self._busy and time.monotonic() - self._store.last_sign >= self._store.patience
 
     async def run(self, call: Callable[[Store], T]) -> T:
-        """The call's result. A cancelled caller goes on at once, and the call may go on too.
+        """Run a call in the thread. On cancellation the caller leaves, but the call may continue.
 
-        :raises BlixardError: for what the file system says, or that it says nothing.
+        :raises BlixardError: on a file system error, or if the store hangs.
         """
         future: asyncio.Future[T] = self._loop.create_future()
         self._calls.put((call, future))
@@ -161,10 +162,10 @@ class Visit:
             return future.result()
         finally:
             if not future.cancel():
-                future.exception()  # seen, should the caller have been cancelled meanwhile
+                future.exception()  # mark it as retrieved, in case the caller was cancelled
 
     async def leave(self) -> None:
-        """End the thread, and wait a moment for it to give up its lease."""
+        """Stop the thread, and wait briefly for it to release its lease."""
         self._store.left = True
         self._calls.put(None)
         if not self.hangs:
@@ -229,7 +230,7 @@ class Visit:
 
 
 def silent(name: str, path: Path | StorePath) -> BlixardError:
-    """That a store hangs."""
+    """Return the error for a store that hangs."""
     message = f"backup store {name} ({path}) does not answer: look at its mount, and its server"
     return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
 

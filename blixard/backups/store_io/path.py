@@ -29,7 +29,7 @@ class Connection:
     def call(
         self, request: Request, payload: Sequence[bytes | bytearray] = ()
     ) -> tuple[Reply, list[bytes]]:
-        """The reply, and the data of each range that was read."""
+        """Send a request; return the reply and the data of each range that was read."""
         protocol.send(self._stream, request, payload)
         reply, payload_bytes = protocol.receive(self._stream, Reply)
         if reply.errno:
@@ -39,7 +39,7 @@ class Connection:
         return reply, [protocol.receive_bytes(self._stream, length) for length in lengths]
 
     def close(self) -> None:
-        """The IO process then closes the files that are still open."""
+        """Close the socket. The IO process then closes the files that are still open."""
         self._stream.close()
 
 
@@ -74,35 +74,35 @@ class StorePath:
 
     @property
     def parent(self) -> StorePath:
-        """The directory that contains it."""
+        """The containing directory."""
         return StorePath(self.location.parent, self.connection)
 
     def names(self) -> list[str]:
-        """The entries of a directory; none if it is missing, as after a copy of an empty one."""
+        """List a directory. A missing directory is empty, as copy tools may skip empty ones."""
         try:
             return [os.fsdecode(name) for name in self._call(Operation.LIST).names]
         except FileNotFoundError:
             return []
 
     def sizes(self, names: Sequence[str]) -> dict[str, int]:
-        """The sizes of these entries of a directory. Missing entries are left out."""
+        """Return the sizes of these entries of a directory. Missing entries are omitted."""
         sizes = self._call(Operation.SIZES, names).numbers
         return {name: size for name, size in zip(names, sizes, strict=True) if size >= 0}
 
     def lstat(self) -> Stat:
-        """Does not follow a symbolic link."""
+        """Return the file's status without following a symbolic link."""
         return Stat(*self._call(Operation.LSTAT).numbers)
 
     def exists(self) -> bool:
-        """A dangling symbolic link exists too."""
+        """Return whether the path exists. A dangling symbolic link counts as existing."""
         return self._mode() is not None
 
     def is_dir(self) -> bool:
-        """A symbolic link is no directory."""
+        """Return whether the path is a directory, without following a symbolic link."""
         return stat.S_ISDIR(self._mode() or 0)
 
     def free_bytes(self) -> int | None:
-        """The free space of the file system; None if it does not report any size."""
+        """Return the free space of the file system; None if it does not report any size."""
         return next(iter(self._call(Operation.FREE_BYTES).numbers), None)
 
     def open(self) -> StoreFile:
@@ -113,7 +113,7 @@ class StorePath:
         return StoreFile(self, *numbers)
 
     def read(self, limit: int) -> bytes:
-        """The first `limit` bytes of a regular file. :raises Damaged: as `open`."""
+        """Return the first `limit` bytes of a regular file. :raises Damaged: as `open`."""
         with self.open() as file:
             return file.read(0, min(limit, file.size))
 
@@ -130,7 +130,7 @@ class StorePath:
         self._call(Operation.MKDIR)
 
     def rename(self, target: StorePath) -> None:
-        """Replaces a file at `target`."""
+        """Rename the path, replacing any file at `target`."""
         self._call(Operation.RENAME, [str(target)])
 
     def unlink(self, *, missing_ok: bool = False) -> None:
@@ -175,7 +175,7 @@ class StoreFile:
         self.close()
 
     def read(self, offset: int, length: int) -> bytes:
-        """The result is shorter if the file ends first."""
+        """Read a range. The result is shorter if the file ends first."""
         return self.read_ranges([(offset, length)])[0]
 
     def read_ranges(self, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
@@ -184,6 +184,6 @@ class StoreFile:
         return self._connection.call(request)[1]
 
     def close(self) -> None:
-        """Never raises: nothing was written, so a failure loses nothing."""
+        """Close the file. Never raises: nothing was written, so a failure loses nothing."""
         with suppress(OSError):
             self._connection.call(Request(Operation.CLOSE, self._path, handle=self._handle))

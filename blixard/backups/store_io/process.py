@@ -1,4 +1,4 @@
-"""The IO process of one store, as the daemon manages it."""
+"""Starts and stops the IO process of one store."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from blixard.sidecar.process import Kind, Sidecar
 
 
 class IoProcess:
-    """Starts when it is first needed, and ends after it has been idle for a while.
+    """A store's IO process, which starts on first use and exits after being idle for a while.
 
-    :param on_failure: is told of a defect in the task that watches the process.
+    :param on_failure: called on an unexpected exception in the task that watches the process.
     """
 
     def __init__(self, store: str, on_failure: Callable[[BaseException], None]) -> None:
@@ -38,7 +38,7 @@ class IoProcess:
         )
 
     async def attach(self, connection: socket.socket) -> None:
-        """Have the process serve its own copy of a socket. :raises BlixardError:"""
+        """Pass a socket to the process, which then serves it. :raises BlixardError:"""
         sidecar = await self._keeper.needed()
         try:
             await sidecar.say(Connect(), [connection])
@@ -46,7 +46,7 @@ class IoProcess:
             raise self._keeper.gone() from error
 
     async def close(self) -> None:
-        """End the process. One that is stuck in the kernel is left behind."""
+        """Stop the process. A process that is stuck in the kernel is left behind."""
         await self._keeper.close()
 
     async def _start(self) -> Sidecar[Idle]:

@@ -81,14 +81,14 @@ def send(
 
 
 def receive(connection: socket.socket, kind: type[T]) -> tuple[T, int]:
-    """The next message, and the length of the payload that follows it. :raises Disconnected:"""
+    """Return the next message and the length of the payload after it. :raises Disconnected:"""
     message_bytes, payload_bytes = _LENGTHS.unpack(receive_bytes(connection, _LENGTHS.size))
     message = msgspec.msgpack.decode(receive_bytes(connection, message_bytes), type=kind)
     return message, payload_bytes
 
 
 def receive_bytes(connection: socket.socket, count: int) -> bytes:
-    """Exactly `count` bytes. :raises Disconnected:"""
+    """Read exactly `count` bytes. :raises Disconnected:"""
     data = b""
     while len(data) < count:  # only a signal or the end of the stream makes a read short
         try:
