@@ -1,4 +1,16 @@
-"""Standby copies of VMs: how a node sends what changed, and how another one keeps it.
+"""Replicates a VM's disks to other nodes asynchronously, and stores and verifies the replicas.
 
-Why it is so: docs/decisions/064-standby-copies.md.
+Start with `blixard.standby.index` (a replica's files) and `blixard.standby.wire` (the protocol).
+The rationale is in docs/decisions/064-standby-copies.md.
+
+Replicating one checkpoint proceeds as follows:
+
+1. The replica node (`blixard.standby.receiving`) reports the checkpoint that it has.
+2. The VM's node (`blixard.standby.sending`) takes a checkpoint and sends the changed blocks in
+pieces.
+3. The replica node verifies each piece. Changes to an existing disk go to a delta file, so an
+interrupted transfer leaves the previous complete replica intact (`blixard.standby.copy`).
+4. When all pieces are durable, the index is replaced atomically. Deltas are merged later.
+
+In a failover, `blixard.standby.store.StandbyStore.hand_over` makes a replica the VM's own disks.
 """

@@ -1,4 +1,4 @@
-"""A VM's boot state as it is sent and kept: packed, and named by its digest. Every call blocks."""
+"""Encodes a VM's boot state (firmware variables and TPM) for replication. Every call blocks."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from blixard.standby.index import Damaged, Point
 
 
 def packed(state: BootState) -> bytes:
-    """Most of a firmware's variables is empty."""
+    """Serialize and compress a boot state; firmware variables are mostly empty space."""
     return zlib.compress(msgspec.msgpack.encode(state), 1)
 
 
 def digest(data: bytes) -> str:
-    """Of what is packed."""
+    """Return the digest that names a packed boot state."""
     return blake3(data).hexdigest()
 
 
 def read(directory: Path, point: Point) -> BootState:
-    """That of a checkpoint. :raises Damaged: where it is not what was sent."""
+    """Read a checkpoint's boot state. :raises Damaged: if it does not match its digest."""
     path = directory / point.boot_file
     data = path.read_bytes()
     if digest(data) != point.boot:

@@ -23,7 +23,8 @@ _ENTRIES_PER_WRITE = 1 << 16
 
 
 def checksum(block: bytes | memoryview) -> bytes:
-    """The padding keeps the checksum of a short last block valid when the disk grows."""
+    """Return a block's checksum. Padding keeps it valid for a short last block if the
+    disk grows."""
     return blake3(block).update(bytes(BLOCK_BYTES - len(block))).digest(ENTRY_BYTES)
 
 
@@ -42,7 +43,7 @@ class Checksums:
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE_MODE)
 
     def record(self, extent: Extent, data: bytes | memoryview) -> None:
-        """Note what is written to whole blocks. `data` is empty for an extent of zeros."""
+        """Record the checksums of a block-aligned write. `data` is empty for a zero extent."""
         first, end = _blocks(extent.offset, extent.length)
         if not extent.zero:
             starts = range(0, len(data), BLOCK_BYTES)
@@ -54,7 +55,7 @@ class Checksums:
             self._fill(start, stop, _NO_ENTRY)
 
     def read(self, offset: int, length: int) -> dict[int, bytes]:
-        """The checksums in this part of the disk, by the offsets of their blocks."""
+        """Return the checksums in this range of the disk, by block offset."""
         found = {}
         for start, stop in self._allocated(*_blocks(offset, length)):
             entries = os.pread(self._fd, (stop - start) * ENTRY_BYTES, start * ENTRY_BYTES)
@@ -72,7 +73,7 @@ class Checksums:
         os.close(self._fd)
 
     def _allocated(self, first: int, end: int) -> Iterator[tuple[int, int]]:
-        """The ranges of block numbers whose entries are not in a hole of the file."""
+        """Yield the ranges of block numbers whose entries are not in a hole of the file."""
         while first < end:
             try:
                 data = os.lseek(self._fd, first * ENTRY_BYTES, os.SEEK_DATA)

@@ -1,4 +1,4 @@
-"""The standby copy of one VM at its holder. Whatever is cut off, the last whole one is there."""
+"""Stores the replica of one VM. The last complete checkpoint survives any interruption."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ from blixard.vm.disk_check import QUICK_CHECK_BYTES
 from blixard.vm.files import make_directory, write_private
 
 DELTAS_MAX = 8
-"""No more are ever kept, the one that arrives included."""
+"""Maximum number of deltas, including the delta being received."""
 MERGE_DELTAS = 4
 MERGE_BYTES = 256 << 20
-"""So many deltas, or so much in them, are merged. A recovery has no more than that to do."""
+"""Deltas are merged at this count or total size, which bounds the work of a failover."""
 SPARE_BYTES = 256 << 20
-"""What copies leave of a disk to the holder's own guests; of a small one, a fiftieth."""
+"""Disk space reserved for the replica node's own guests; at most 2% of the file system."""
 
 
 class Arrival:
-    """Takes the pieces of one checkpoint; made by `Copy.arrival`."""
+    """Receives the pieces of one checkpoint; created by `Copy.arrival`."""
 
     def __init__(
         self, point: Point, waiting: set[str], disks: OpenDisks, delta: DeltaWriter
@@ -48,10 +48,11 @@ class Arrival:
         self.done: dict[str, list[Extent]] = {key: [] for key in point.disks}
 
     async def put(self, piece: Piece, data: bytes | memoryview) -> None:
-        """Take a piece that was verified."""
+        """Write a verified piece to the delta or directly to a new disk."""
         kept = self._point.disks.get(piece.disk)
         if kept is None or not all(
-            0 <= one.offset < one.offset + one.length <= kept.size_bytes for one in piece.extents
+            0 <= extent.offset < extent.offset + extent.length <= kept.size_bytes
+            for extent in piece.extents
         ):
             raise BlixardError(Code.INVALID_ARGUMENT, "a piece lies outside of the VM's disks")
         if any(extent.offset % BLOCK_BYTES for extent in piece.extents):
@@ -64,7 +65,8 @@ class Arrival:
 
 
 class Copy:
-    """For one user at a time; see `StandbyStore.opened`. Its methods may raise OSError."""
+    """An open replica, for one user at a time (`StandbyStore.opened`). Methods may raise
+    OSError."""
 
     def __init__(self, disks: Disks) -> None:
         self.disks = disks
@@ -73,9 +75,9 @@ class Copy:
         self.health = Health()
 
     def load(self) -> None:
-        """Read the index, remove what a crash has left, and make the checks that cost nothing.
+        """Read the index, run the cheap checks, and remove crash leftovers. Blocking.
 
-        Blocks. :raises Damaged: for a missing or truncated file, or a changed index or boot state.
+        :raises Damaged: for a missing or truncated file, or a changed index or boot state.
         """
         self.health = health_file.read(self.directory)
         index_file.verify(self.directory)
@@ -93,16 +95,16 @@ class Copy:
                 raise Damaged(path, f"is truncated: it has {size} of {least[name]} bytes")
         for point in filter(None, (index.whole, index.newest)):
             boot_file.read(self.directory, point)
-        # Only now: a damaged index of version 0.10.0 could name the wrong files.
+        # Only after the checks: a damaged index of version 0.10.0 could name the wrong files.
         index_file.tidy(self.directory, index)
         covered = {n for n in self.health.covered if (self.directory / checksum_file(n)).exists()}
         if lost := (self.health.covered - covered) & index.disk_files:
             self._write_health(replace(_suspect(self.health), covered=self.health.covered - lost))
 
     async def check_structure(self, up_to_bytes: float = 0) -> None:
-        """Check the disk files that are no longer than this, and any that changed unexpectedly.
+        """Check the disk files up to `up_to_bytes` long, and any file that changed unexpectedly.
 
-        An unexpected change also requests a scrub, since only that can tell what was changed.
+        An unexpected change also requests a scrub, since only a scrub can find what was changed.
 
         :raises Damaged:
         """
@@ -130,7 +132,7 @@ class Copy:
         await self.save_health(Health())
 
     async def save(self, index: Index) -> None:
-        """The one step by which the copy becomes another."""
+        """Replace the index. This is the single commit point for changes to the replica."""
 
         def write() -> None:
             self._make_directory()
@@ -140,13 +142,13 @@ class Copy:
         await in_thread(write)
 
     def size_bytes(self) -> int:
-        """What its files take of the disk. Blocks."""
+        """Return the disk space that the replica's files use. Blocking."""
         return sum(path.stat().st_blocks * 512 for path in self.directory.iterdir())
 
     def point_for(self, told: Point, new: set[str]) -> Point:
-        """A checkpoint as it was told, with a file for each disk: a new one for those in `new`.
+        """Return the sender's checkpoint with a file for each disk; disks in `new` get new files.
 
-        :raises BlixardError: CONFLICT where the changes of a disk have nothing to build on.
+        :raises BlixardError: CONFLICT if an incremental disk has no base here.
         """
         before = self.index.newest
         disks = {}
@@ -165,11 +167,13 @@ class Copy:
     async def arrival(
         self, point: Point, plan: Mapping[str, list[Extent]], boot: bytes
     ) -> AsyncIterator[Arrival]:
-        """When the block is left without an error, what has come is kept: as the whole copy where
-        that is all of `plan`, and else with the rest as owed.
+        """Receive a checkpoint, and commit the received data if the block exits without an error.
 
-        :param point: of `point_for`.
-        :param boot: its boot state; not looked at where the newest checkpoint has the same.
+        If all of `plan` arrived, the checkpoint becomes the complete replica. Otherwise the missing
+        extents are recorded for the next transfer.
+
+        :param point: the result of `point_for`.
+        :param boot: the checkpoint's boot state; ignored if the replica already has the same.
         """
         if len(self.index.deltas) >= DELTAS_MAX:
             await self.merge()
@@ -184,7 +188,7 @@ class Copy:
             await in_thread(partial(self._prepare, point, plan, waiting, boot))
             async with self.disks.opened(point) as disks:
                 for key in point.disks.keys() - waiting:
-                    await disks.writer(key)  # one that is empty has a file too
+                    await disks.writer(key)  # create the file even for an empty disk
                 arrival = Arrival(point, waiting, disks, writer)
                 yield arrival
             delta = await in_thread(writer.sync)
@@ -200,15 +204,15 @@ class Copy:
 
     @property
     def merge_is_due(self) -> bool:
-        """Whether there are enough deltas for that."""
+        """Whether the deltas have reached the count or size at which they are merged."""
         deltas = self.index.deltas
-        return len(deltas) >= MERGE_DELTAS or sum(one.length for one in deltas) >= MERGE_BYTES
+        return len(deltas) >= MERGE_DELTAS or sum(delta.length for delta in deltas) >= MERGE_BYTES
 
     async def merge(self, check_up_to_bytes: float = QUICK_CHECK_BYTES) -> None:
-        """Check the disks, write the deltas to them, and give them their sizes.
+        """Check the disks, write the deltas to them, and grow them to their current sizes.
 
         :param check_up_to_bytes: as for `check_structure`. By default the tables of a very long
-            file are left to the scrub, since they would cost far more than the changes.
+            file are left to the scrub, since checking them would cost far more than the changes.
         :raises Damaged:
         """
         index = self.index
@@ -224,7 +228,7 @@ class Copy:
                 while offset < delta.length:
                     read = partial(read_piece, self.directory, delta, offset)
                     file, piece, data, offset = await in_thread(read)
-                    if file in files:  # else that disk has begun anew since, or is gone
+                    if file in files:  # otherwise the disk has since been replaced or removed
                         await disks.write(piece, data)
         await in_thread(partial(self._note_written, files))
         if index.deltas:
@@ -265,12 +269,12 @@ class Copy:
             write_private(self.directory / point.boot_file, boot)
 
     def _check_room(self, plan: Mapping[str, list[Extent]], waiting: set[str]) -> None:
-        """What waits in a delta may take as much again when it is merged."""
+        """Check free space. Data that goes to a delta counts twice, because merging copies it."""
         needed = sum(
-            one.length * (2 if key in waiting else 1)
+            extent.length * (2 if key in waiting else 1)
             for key, parts in plan.items()
-            for one in parts
-            if not one.zero
+            for extent in parts
+            if not extent.zero
         )
         facts = os.statvfs(self.directory)
         spare = min(SPARE_BYTES, facts.f_blocks * facts.f_frsize // 50)
@@ -283,14 +287,14 @@ class Copy:
             )
 
     def _tidy(self) -> None:
-        """By the index that is on disk: a failure may have come after it was replaced."""
+        """Clean up using the index on disk, which may have been replaced before the failure."""
         if self.directory.exists():
             self.index = index_file.read(self.directory)
             index_file.tidy(self.directory, self.index)
 
 
 def _suspect(health: Health) -> Health:
-    """The record that requests a scrub from the beginning."""
+    """Return the health record changed to request a scrub from the beginning."""
     return replace(health, verified_at=0.0, position=None)
 
 
@@ -302,9 +306,9 @@ def _owed(
 
 
 def _after(index: Index, arriving: Arriving) -> Index:
-    """The index once that much of a checkpoint has come."""
+    """Return the index after a checkpoint has arrived completely or in part."""
     if arriving.owed:
         return replace(index, arriving=arriving)
     builds_on = index.whole is not None and index.whole.files & arriving.point.files
     deltas = (*index.deltas, arriving.delta) if builds_on else ()
-    return Index(whole=arriving.point, deltas=tuple(one for one in deltas if one.length))
+    return Index(whole=arriving.point, deltas=tuple(delta for delta in deltas if delta.length))

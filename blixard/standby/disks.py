@@ -1,4 +1,4 @@
-"""The disks of a copy, open for pieces."""
+"""Opens the disks of a replica and writes pieces to them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from blixard.vm.overlay import read_header
 
 @contextmanager
 def file_errors(doing: str) -> Iterator[None]:
-    """An OSError in the block is a BlixardError outside."""
+    """Translate an OSError in the block into a BlixardError."""
     try:
         yield
     except OSError as error:
@@ -28,7 +28,7 @@ def file_errors(doing: str) -> Iterator[None]:
 
 
 class OpenDisks:
-    """Those of one checkpoint, each opened when it is first needed."""
+    """The disks of one checkpoint, each opened on first use."""
 
     def __init__(self, disks: Disks, point: Point, stack: AsyncExitStack) -> None:
         self._disks = disks
@@ -38,7 +38,7 @@ class OpenDisks:
         self._checksums: dict[str, Checksums] = {}
 
     async def writer(self, key: str) -> DiskWriter:
-        """That of a disk, whose file is made or grown where it has to be."""
+        """Return the writer of a disk, creating or growing its file if necessary."""
         if key not in self._writers:
             point, disks = self._point, self._disks
             kept = point.disks[key]
@@ -64,14 +64,14 @@ class OpenDisks:
             for at, part in piece.parts(data)
         )
         recording = in_thread(partial(_record, self._checksums[piece.disk], piece, data))
-        # All of them end before the file is closed, also where one fails.
+        # Wait for all writes before the file is closed, even if one fails.
         for result in await asyncio.gather(*writes, recording, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
 
 
 class Disks:
-    """Those in one directory. `image_path` is where an image lies, by its SHA-256."""
+    """The disks in one replica directory. `image_path` maps an image's SHA-256 to its file."""
 
     def __init__(
         self, directory: Path, backend: Checkpoints, image_path: Callable[[str], Path]
@@ -82,13 +82,13 @@ class Disks:
 
     @asynccontextmanager
     async def opened(self, point: Point) -> AsyncIterator[OpenDisks]:
-        """When the block is left without an error, what was written is on stable storage."""
+        """Open the disks. Writes are durable when the block exits without an error."""
         async with AsyncExitStack() as stack:
             yield OpenDisks(self, point, stack)
 
     @asynccontextmanager
     async def checksums(self, point: Point, key: str) -> AsyncIterator[Checksums]:
-        """The checksums of a disk. They are durable when the block is left without an error."""
+        """Open a disk's checksums. They are durable when the block exits without an error."""
 
         def open_file() -> Checksums:
             path = self.directory / checksum_file(point.disks[key].file)

@@ -1,4 +1,4 @@
-"""What a node knows about the integrity of a replica, kept in a file beside the index.
+"""Stores the known integrity of a replica in a file beside the index.
 
 The index keeps the format of version 0.10.0. That version deletes this file and the checksum files
 when it opens a replica, so they cannot become stale during a downgrade. Every function blocks.
@@ -41,13 +41,13 @@ class Health(Value, frozen=True):
 
 
 def stamp(path: Path) -> Stamp:
-    """The current stamp of a file."""
+    """Return the current stamp of a file."""
     found = path.stat()
     return Stamp(found.st_size, found.st_mtime_ns)
 
 
 def read(directory: Path) -> Health:
-    """A missing or unreadable record only causes a new scrub: it holds no data of the guest."""
+    """Read the record. Losing it only causes a new scrub, because it holds no guest data."""
     try:
         return msgspec.msgpack.decode((directory / HEALTH_FILE).read_bytes(), type=Health)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeError):

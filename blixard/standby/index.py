@@ -1,18 +1,18 @@
-"""What a holder has of one VM. One small file says it, and is replaced as a whole.
+"""Describes a VM's replica in one small index file, which is replaced atomically.
 
 ::
 
     <data>/standby/<uuid>/
       index
       index-<digest>         empty; its name is the checksum of the index
-      disk-<drawn>.qcow2     a disk, as the VM's own file would be
-      delta-<drawn>          pieces that are still to be written to such disks
+      disk-<random>.qcow2    a disk, in the same format as the VM's own file
+      delta-<random>         pieces that have not been merged into the disks yet
       boot-<digest>          firmware variables and TPM state
-      sums-<drawn>           the checksums of that disk's blocks, see standby.checksums
-      health                 what verification has found, see standby.health
+      sums-<random>          a disk's block checksums, see `blixard.standby.checksums`
+      health                 verification results, see `blixard.standby.health`
 
-The whole copy is its disks with its deltas written over them, in order. To do that twice does no
-harm. A file that the index does not name is of no use. Every function blocks.
+The complete replica is the disks with the deltas applied in order. Applying a delta is idempotent.
+Files that the index does not refer to are garbage. Every function blocks.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from blixard.vm.checkpoints import Extent
 from blixard.vm.files import PRIVATE_MODE, fsync_path, write_private
 
 ROOT = "root"
-"""The key of the root disk; that of a volume is its UUID."""
+"""The key of the root disk. The key of a volume is its UUID."""
 HEALTH_FILE = "health"
 _NAME = "index"
 
 
 class Damaged(BlixardError):
-    """A file of a copy is missing, or is not what was written."""
+    """A file of a replica is missing or corrupt."""
 
     def __init__(self, path: Path, why: str) -> None:
         super().__init__(Code.FAILED_PRECONDITION, f"{DAMAGED}: {path} {why}")
@@ -44,29 +44,29 @@ class Damaged(BlixardError):
 
 
 def checksum_file(disk_file: str) -> str:
-    """The name of the file with the checksums of a disk file."""
+    """Return the name of the checksum file of a disk file."""
     return f"sums-{disk_file.removeprefix('disk-').removesuffix('.qcow2')}"
 
 
 class Kept(Value, frozen=True):
-    """A disk: its file's name, and its size as the guest sees it."""
+    """A stored disk: its file name and virtual size."""
 
     file: str
     size_bytes: int
 
 
 class Delta(Value, frozen=True):
-    """A file of pieces, of which so many bytes count."""
+    """A file of pieces, of which the first `length` bytes are valid."""
 
     file: str
     length: int = 0
 
 
 class Point(Value, frozen=True):
-    """A VM at one checkpoint, which was taken under the permit of `epoch`.
+    """A VM at one checkpoint, which was taken under the run permit of `epoch`.
 
-    :param image: the SHA-256 of what its root disk is built on.
-    :param boot: the digest of its boot state.
+    :param image: the SHA-256 of the root disk's base image.
+    :param boot: the digest of the boot state.
     """
 
     checkpoint: str
@@ -95,9 +95,9 @@ class Point(Value, frozen=True):
 
 
 class Arriving(Value, frozen=True):
-    """A checkpoint of which the parts `owed` have not come, by the key of each disk.
+    """A partly received checkpoint. `owed` has the missing extents, by disk key.
 
-    What came for a disk of the whole copy waits in `delta`; other disks have it in their files.
+    Data for a disk of the complete replica is in `delta`. Data for new disks is in their files.
     """
 
     point: Point
@@ -106,8 +106,10 @@ class Arriving(Value, frozen=True):
 
 
 class Index(Value, frozen=True):
-    """`sealed` is the epoch up to which nobody may write any more: the copy was asked for as the
-    VM's own files. `handed` says that they all are that.
+    """The contents of a replica: the complete checkpoint, its deltas, and any partial checkpoint.
+
+    `sealed` is set when a failover claims the replica: senders with that epoch or an older one may
+    no longer write. `handed` means that all files have become the VM's own.
     """
 
     whole: Point | None = None
@@ -118,17 +120,17 @@ class Index(Value, frozen=True):
 
     @property
     def newest(self) -> Point | None:
-        """The checkpoint from which a sender goes on."""
+        """The checkpoint from which a sender continues."""
         return self.whole if self.arriving is None else self.arriving.point
 
     @property
     def disk_files(self) -> set[str]:
-        """The names of the disk files of the complete checkpoint and of the arriving one."""
+        """The disk file names of the complete and the partly received checkpoint."""
         return {name for point in (self.whole, self.newest) if point for name in point.files}
 
     @property
     def files(self) -> set[str]:
-        """The names of all files that the replica cannot do without."""
+        """The names of all files that the replica requires."""
         names = {_NAME, *(delta.file for delta in self.deltas)}
         if self.arriving is not None and self.arriving.delta.length:
             names.add(self.arriving.delta.file)
@@ -139,7 +141,7 @@ class Index(Value, frozen=True):
 
 
 def read(directory: Path) -> Index:
-    """An empty one where there is none. :raises Damaged: where it cannot be understood."""
+    """Read the index; a missing index is empty. :raises Damaged: if it cannot be decoded."""
     try:
         return msgspec.msgpack.decode((directory / _NAME).read_bytes(), type=Index)
     except FileNotFoundError:
@@ -156,7 +158,7 @@ def verify(directory: Path) -> None:
 
 
 def write(directory: Path, index: Index) -> None:
-    """Replace it durably, and then remove what it does not name."""
+    """Replace the index durably, then remove the files that it does not refer to."""
     path, content = directory / _NAME, msgspec.msgpack.encode(index)
     # Both versions have a checksum before the rename, so that a crash leaves a valid pair.
     if not _markers(directory) and path.exists():
@@ -168,7 +170,7 @@ def write(directory: Path, index: Index) -> None:
 
 
 def tidy(directory: Path, index: Index) -> None:
-    """Remove the files that it does not name, except for what is kept to verify the others."""
+    """Remove the files that the index does not refer to, except checksums and health data."""
     used = index.files | {HEALTH_FILE, *map(checksum_file, index.disk_files)}
     used.add(_marker(msgspec.msgpack.encode(index)))
     for path in directory.iterdir():
@@ -177,7 +179,7 @@ def tidy(directory: Path, index: Index) -> None:
 
 
 def forget(directory: Path) -> None:
-    """Remove the index before anything else: no part of a copy may pass for the whole."""
+    """Remove the index durably, so that a partly deleted replica cannot appear complete."""
     (directory / _NAME).unlink(missing_ok=True)
     fsync_path(directory)
 

@@ -1,7 +1,7 @@
-"""Pieces: parts of a disk with their BLAKE3, as they are sent and as deltas hold them.
+"""Builds and stores pieces: disk extents with a BLAKE3 digest, as sent and as kept in deltas.
 
-The digest is made where the disk is read. It is checked when the piece arrives, and again when it
-is taken out of a delta. Every function takes its time: not for the event loop.
+The digest is computed where the disk is read. It is checked when the piece arrives, and again when
+the piece is read from a delta. Every function is slow and must run outside the event loop.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from blixard.vm.checkpoints import BLOCK_BYTES, Extent
 from blixard.vm.files import PRIVATE_MODE
 
 PIECE_BYTES = MAX_BODY_BYTES
-"""The most data that a piece has."""
+"""Maximum data length of a piece."""
 _ZEROS = bytes(BLOCK_BYTES)
 _LENGTHS = struct.Struct(">II")
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """Parts of the disk with that key. The data of those that are not zero follows, in order."""
+    """Extents of the disk with key `disk`. The data of the non-zero extents follows in order."""
 
     disk: str
     extents: list[Extent]
     digest: bytes
 
     def parts(self, data: bytes | memoryview) -> Iterator[tuple[Extent, memoryview]]:
-        """Each extent with its data."""
+        """Yield each extent with its data."""
         left = memoryview(data)
         for extent in self.extents:
             length = 0 if extent.zero else extent.length
@@ -41,13 +41,13 @@ class Piece(msgspec.Struct, frozen=True, array_like=True, tag=True):
             left = left[length:]
 
     def matches(self, data: bytes | memoryview) -> bool:
-        """Whether it and the data are what was read."""
+        """Return whether the extents and data match the digest."""
         expected = sum(extent.length for extent in self.extents if not extent.zero)
         return expected == len(data) and _digest(self.disk, self.extents, data) == self.digest
 
 
 def made_of(disk: str, read: Iterable[tuple[Extent, bytes]]) -> tuple[Piece, bytes]:
-    """The piece for what was read, and its data: blocks that turn out to be zeros have none."""
+    """Build a piece and its data from extents that were read. Zero blocks carry no data."""
     extents: list[Extent] = []
     blocks: list[memoryview] = []
     for extent, content in read:
@@ -78,7 +78,7 @@ def _digest(disk: str, extents: list[Extent], data: bytes | memoryview) -> bytes
 
 
 class DeltaWriter:
-    """Adds pieces to a delta, after what counts of it. Its file is made for the first one."""
+    """Appends pieces after the valid part of a delta. The file is created on the first append."""
 
     def __init__(self, directory: Path, delta: Delta) -> None:
         self._path = directory / delta.file
@@ -86,7 +86,7 @@ class DeltaWriter:
         self._fd: int | None = None
 
     def add(self, file: str, piece: Piece, data: bytes | memoryview) -> None:
-        """A piece for the disk that has this file."""
+        """Append a piece for the disk file named `file`."""
         if self._fd is None:
             self._fd = os.open(self._path, os.O_WRONLY | os.O_CREAT, PRIVATE_MODE)
             os.ftruncate(self._fd, self._length)
@@ -99,21 +99,21 @@ class DeltaWriter:
                 left = left[written:]
 
     def sync(self) -> Delta:
-        """Make all of it durable; its name is so with the next index."""
+        """Make the data durable. The directory entry becomes durable with the next index write."""
         if self._fd is not None:
             os.fdatasync(self._fd)
         return Delta(file=self._path.name, length=self._length)
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         if self._fd is not None:
             os.close(self._fd)
 
 
 def read_piece(directory: Path, delta: Delta, offset: int) -> tuple[str, Piece, bytes, int]:
-    """The piece at that place of a delta: its disk's file, it, its data, and the next one's place.
+    """Read a delta at `offset`; return the disk file name, piece, data and next offset.
 
-    :raises Damaged: where it is not what was written.
+    :raises Damaged: if the delta is missing or corrupt.
     """
     path = directory / delta.file
     try:

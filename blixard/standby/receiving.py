@@ -1,4 +1,4 @@
-"""The holder's side of one checkpoint on its way."""
+"""Receives one checkpoint on the replica node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from blixard.standby.store import StandbyStore
 from blixard.standby.wire import Broken, End, Failed, Has, Plan, Stored, Wire
 
 PLAN_SECONDS = 600.0
-"""How long a sender may wait for its turn at the VM's disks."""
+"""Timeout for the plan: the sender may have to wait for access to the VM's disks."""
 SILENT_SECONDS = 120.0
 _FAREWELL_SECONDS = 10.0
 _log = structlog.get_logger(__name__)
@@ -35,17 +35,17 @@ async def receive(
     *,
     check_permit: Callable[[], Awaitable[None]],
 ) -> None:
-    """Take a checkpoint of a VM from who has the permit of `epoch`; it hears what goes wrong.
+    """Receive a checkpoint from the node with the run permit of `epoch`, and send it any error.
 
-    :param check_permit: raises where that is not the current one any more.
+    :param check_permit: raises if that permit is no longer current.
     """
     try:
         async with store.opened(uuid, interrupt=wire.cut) as copy:
-            await check_permit()  # it may have been long in coming
+            await check_permit()  # waiting for the lock may have taken long
             usable = await _load(store, copy, epoch)
             plan, state = await _ask_for_plan(wire, copy, usable, epoch)
             if usable is not copy.index:
-                # Not earlier: only a sender that has got this far has sound disks to send.
+                # Discard only now: a sender that has sent a plan has intact disks to send.
                 await store.discard(copy)
             async with store.marking_damage(copy):
                 await _take(wire, copy, plan, state, check_permit)
@@ -58,7 +58,7 @@ async def receive(
 
 
 async def _load(store: StandbyStore, copy: Copy, epoch: int) -> Index:
-    """The replica's own index if a sender can build on it, or else an empty one."""
+    """Return the replica's index if a sender can build on it, or else an empty index."""
     try:
         await store.load(copy)
         if copy.index.sealed is None:
@@ -73,16 +73,16 @@ async def _load(store: StandbyStore, copy: Copy, epoch: int) -> Index:
 
 
 async def _ask_for_plan(wire: Wire, copy: Copy, index: Index, epoch: int) -> tuple[Plan, bytes]:
-    """Tell the sender what it can build on; returns its plan and the boot state that follows."""
+    """Tell the sender what it can build on; return its plan and the boot state that follows."""
     size = 0 if index.whole is None else await in_thread(copy.size_bytes)
     owed = {} if index.arriving is None else index.arriving.owed
     await wire.send(Has(index.whole, size, index.newest, owed), patience=SILENT_SECONDS)
     plan, state = await wire.expect(Plan, patience=PLAN_SECONDS)
-    told = plan.point
-    has_state = index.newest is not None and index.newest.boot == told.boot
-    if told.epoch != epoch or ROOT not in told.disks or told.disks.keys() != plan.extents.keys():
+    point = plan.point
+    has_state = index.newest is not None and index.newest.boot == point.boot
+    if point.epoch != epoch or ROOT not in point.disks or point.disks.keys() != plan.extents.keys():
         raise wire.nonsense()
-    if not has_state and await in_thread(partial(boot.digest, bytes(state))) != told.boot:
+    if not has_state and await in_thread(partial(boot.digest, bytes(state))) != point.boot:
         raise _changed(wire)
     return plan, bytes(state)
 
@@ -95,7 +95,7 @@ async def _take(
         try:
             await _pieces(wire, arrival)
         except Broken as error:
-            broken = error  # what has come is kept
+            broken = error  # keep the pieces received so far
         await check_permit()
     if broken is not None:
         raise broken
@@ -117,7 +117,8 @@ async def _pieces(wire: Wire, arrival: Arrival) -> None:
 
 
 async def _merge(store: StandbyStore, copy: Copy) -> None:
-    """The sender does not wait for this. Where it fails, it is tried after the next checkpoint."""
+    """Merge deltas if due, after the sender is done. A failure is retried at the next
+    checkpoint."""
     try:
         with file_errors("merging the copy"):
             if copy.merge_is_due:
@@ -128,7 +129,7 @@ async def _merge(store: StandbyStore, copy: Copy) -> None:
 
 
 async def _refuse(wire: Wire, error: BlixardError) -> None:
-    """Say why, and listen until the sender has heard it: an end would overtake the word."""
+    """Send the error and drain the connection, because closing early could lose the message."""
     why = f"{FULL}: {error.message}" if error.code is Code.RESOURCE_EXHAUSTED else error.message
     with suppress(BlixardError, TimeoutError):
         async with asyncio.timeout(_FAREWELL_SECONDS):

@@ -1,4 +1,4 @@
-"""One checkpoint of a VM on its way to one holder."""
+"""Sends one checkpoint of a VM to one replica node."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ T = TypeVar("T")
 
 CHAIN_PREFIX = "standby-"
 STALL_SECONDS = 10.0
-"""How long a holder may take nothing. Meanwhile nobody else can read the VM's disks."""
+"""Timeout for a replica node that accepts no data. Meanwhile no other job can read the disks."""
 ANSWER_SECONDS = 60.0
-"""How long it may take to say what it has: it may still be merging."""
+"""Timeout for the replica node's first message; the node may still be merging."""
 SYNC_SECONDS = 600.0
-"""How long it may take to make all durable. That holds up nobody."""
+"""Timeout for the replica node to make the data durable. This wait blocks no other job."""
 _EXTENTS_MAX = 256
-"""Of one piece; zeros take no room in it."""
+"""Maximum extents per piece. Zero extents carry no data, so the size limit does not bound them."""
 
 
 def chain_for(holder: str) -> str:
-    """Each holder has a chain of its own, so that none waits for another."""
+    """Return a replica node's checkpoint chain. Each has its own, so none delays another."""
     return CHAIN_PREFIX + hashlib.sha256(holder.encode()).hexdigest()[:16]
 
 
@@ -47,13 +47,13 @@ async def send(
     now_ms: Callable[[], int],
     heard: Callable[[Point | None, int], None],
 ) -> str:
-    """Take a checkpoint, and make the holder whole at it.
+    """Take a checkpoint and bring the replica up to date with it.
 
-    Returns what went wrong with the freeze of the guest's file systems; '' if nothing did.
+    Returns the problem with freezing the guest's file systems, or '' if there was none.
 
-    :param heard: told which whole copy the holder has, and its size: before, and after.
-    :raises BlixardError: CONFLICT where the reading had to give way. The holder keeps what it has
-        got, and says next time what is owed.
+    :param heard: called with the node's complete checkpoint and size, before and after sending.
+    :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
+        received and reports the missing extents next time.
     """
     has, _ = await wire.expect(Has, patience=ANSWER_SECONDS)
     of_use = has.whole is not None and has.whole.image == vm.image_sha256
@@ -63,11 +63,14 @@ async def send(
     answer = _beside(wire.expect(Stored, patience=None))
     try:
         while True:
-            began_ms = now_ms()  # all that a guest has acknowledged by now is in it
+            began_ms = now_ms()  # the checkpoint has every write acknowledged by now
             async with backend.checkpoint(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
             ) as read:
-                disks = {ROOT: read.root, **{Path(at).stem: of for at, of in read.volumes.items()}}
+                disks = {
+                    ROOT: read.root,
+                    **{Path(path).stem: reader for path, reader in read.volumes.items()},
+                }
                 if since and not _builds_on(has.newest, vm, disks):
                     since = ""
                     continue
@@ -86,7 +89,7 @@ async def send(
 
 
 def _builds_on(before: Point | None, vm: VmRecord, disks: Mapping[str, DiskReader]) -> bool:
-    """Whether the holder has each disk of which only the changes are known."""
+    """Return whether the replica has a base for every disk that is read incrementally."""
     had = {} if before is None else before.disks
     if disks[ROOT].incremental and before is not None and before.image != vm.image_sha256:
         return False
@@ -100,7 +103,7 @@ def _builds_on(before: Point | None, vm: VmRecord, disks: Mapping[str, DiskReade
 def _planned(
     has: Has, vm: VmRecord, reading: Reading, disks: Mapping[str, DiskReader], now_ms: int
 ) -> tuple[Plan, bytes]:
-    """What is to be sent, and the boot state where the holder lacks it."""
+    """Return the plan, and the boot state if the replica node lacks it."""
     state = boot.packed(reading.boot_state)
     point = Point(
         checkpoint=reading.checkpoint,
@@ -123,7 +126,7 @@ def _planned(
 async def _unless_ended(
     work: Coroutine[Any, Any, None], answer: asyncio.Future[Any], wanted: Signal
 ) -> None:
-    """Do the work, until the holder fails or somebody else wants the disks."""
+    """Run `work` until it ends, the replica node fails, or another job needs the disks."""
     sending, asked = _beside(work), _beside(wanted.wait())
     try:
         await asyncio.wait([sending, answer, asked], return_when=asyncio.FIRST_COMPLETED)
@@ -138,7 +141,7 @@ async def _unless_ended(
 
 
 async def _send_all(wire: Wire, plan: Plan, state: bytes, disks: Mapping[str, DiskReader]) -> None:
-    """Each piece is read while the one before is sent."""
+    """Send the plan and all pieces, reading each piece while the previous piece is sent."""
     await wire.send(plan, state, patience=STALL_SECONDS)
     ready: tuple[Piece, bytes] | None = None
     for key, parts in plan.extents.items():
@@ -156,7 +159,7 @@ async def _send_all(wire: Wire, plan: Plan, state: bytes, disks: Mapping[str, Di
 
 
 def _batches(parts: Iterable[Extent]) -> Iterator[list[Extent]]:
-    """As many at a time as go into a piece."""
+    """Group extents into batches that each fit into a piece."""
     batch: list[Extent] = []
     room = PIECE_BYTES
     for extent in extents.reads(parts, PIECE_BYTES):
@@ -178,12 +181,12 @@ async def _piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[Piece
 
 
 def _beside(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """Whoever begins it looks at its result, or ends it."""
+    """Start a task. The caller must retrieve its result or cancel it."""
     return spawn(work, name="standby copy", on_failure=lambda error: None)
 
 
 async def _end(*tasks: asyncio.Future[Any]) -> None:
-    """Whatever they have come to is of no interest any more."""
+    """Cancel the tasks and wait for them, ignoring their results."""
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)

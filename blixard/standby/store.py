@@ -1,4 +1,4 @@
-"""The standby copies that a node keeps of other nodes' VMs, and how one becomes the VM."""
+"""Manages the replicas that a node stores for other nodes' VMs, and promotes them in a failover."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from blixard.vm.layout import Layout
 
 _COPY_BYTES = 1 << 20
 _UUID = "-".join("?" * count for count in (8, 4, 4, 4, 12))
-"""Whatever else is there, as lost+found, is not ours."""
+"""Glob for replica directories. Other entries, such as lost+found, are ignored."""
 
 _log = structlog.get_logger(__name__)
 
@@ -50,12 +50,12 @@ def _nothing() -> None:
 
 
 class StandbyStore:
-    """All methods raise BlixardError alone.
+    """The replicas on this node. All methods raise only BlixardError.
 
     A replica that fails verification is marked as damaged, and `on_damage` is called. Its files
-    stay until a sound source replaces them: they may be the last data of the VM.
+    stay until an intact source replaces them: they may be the last data of the VM.
 
-    :param image_path: where an image lies, by its SHA-256. A root disk needs its own there.
+    :param image_path: maps an image's SHA-256 to its file. A root disk needs its base image there.
     """
 
     def __init__(
@@ -74,9 +74,9 @@ class StandbyStore:
     async def opened(
         self, uuid: str, *, interrupt: Callable[[], None] = _nothing
     ) -> AsyncIterator[Copy]:
-        """The copy of a VM, for the block alone; yet to be loaded.
+        """Lock a VM's replica for the duration of the block. The replica is not loaded yet.
 
-        :param interrupt: called when somebody else wants it.
+        :param interrupt: called when another user wants the replica.
         """
         self._interrupts.get(uuid, _nothing)()
         async with self._locks.setdefault(uuid, asyncio.Lock()):
@@ -88,7 +88,7 @@ class StandbyStore:
                 del self._interrupts[uuid]
 
     def is_busy(self, uuid: str) -> bool:
-        """Whether the replica is open, in which case `opened` would interrupt its user."""
+        """Return whether the replica is open, in which case `opened` would interrupt its user."""
         lock = self._locks.get(uuid)
         return lock is not None and lock.locked()
 
@@ -132,7 +132,7 @@ class StandbyStore:
         self._damage.pop(copy.directory.name, None)
 
     async def health(self, uuid: str) -> Health | None:
-        """The record of a replica that can be scrubbed; None if it is incomplete or damaged."""
+        """Return the health of a replica that can be scrubbed; None if incomplete or damaged."""
         directory = self._layout.standby / uuid
 
         def read() -> Health | None:
@@ -155,7 +155,7 @@ class StandbyStore:
                         await copy.save_health(replace(copy.health, verified_at=0.0))
 
     async def scrub(self, uuid: str, budget_bytes: int) -> int:
-        """Verify about so many further bytes of a replica; returns how many were read."""
+        """Verify about `budget_bytes` more of a replica, and return the number of bytes read."""
         with suppress(Damaged):
             async with self.opened(uuid) as copy, self.marking_damage(copy):
                 await self.load(copy)
@@ -168,14 +168,14 @@ class StandbyStore:
             raise Damaged(directory / damage[0], damage[1])
 
     async def uuids(self) -> set[str]:
-        """The VMs of which there is anything here."""
+        """Return the UUIDs of the VMs that have a replica directory here."""
         with file_errors("listing the copies"):
             return await in_thread(lambda: {path.name for path in self._layout.standby.glob(_UUID)})
 
     async def whole(self, uuid: str) -> Point | None:
-        """The checkpoint that `hand_over` would give, or has given; None where there is none.
+        """Return the checkpoint that `hand_over` would promote or has promoted, or None.
 
-        :raises Damaged: if the replica is marked as damaged, or its index is.
+        :raises Damaged: if the replica is marked as damaged, or its index is corrupt.
         """
         directory = self._layout.standby / uuid
         with file_errors("reading the copy"):
@@ -183,7 +183,7 @@ class StandbyStore:
             return (await in_thread(partial(index_file.read, directory))).whole
 
     async def remove(self, uuid: str, *, unless: Callable[[], bool] = bool) -> None:
-        """Remove the copy of a VM. `unless` is asked when nobody else has it."""
+        """Remove a VM's replica, unless `unless()`, which is called under the lock, is true."""
         async with self.opened(uuid) as copy:
             if not unless():
                 if await in_thread(copy.directory.exists):
@@ -192,17 +192,17 @@ class StandbyStore:
                 self._damage.pop(uuid, None)
 
     async def hand_over(self, vm: VmRecord, volumes: Collection[str]) -> Point:
-        """Make the newest whole copy the VM's own root disk, volumes and boot state on this node.
+        """Promote the complete replica to the VM's own root disk, volumes and boot state.
 
-        The replica is verified first, even if it is marked: a read error may have passed.
-        All is durable on return. After a crash or an error, call it again; once it has returned,
-        it only gives the same checkpoint. Nobody can write the copy any more whose permit is not
-        newer than that of `vm`.
+        The replica is verified first, even if it is marked: a read error may have been transient.
+        Everything is durable on return. The call is idempotent, so repeat it after a crash or an
+        error. Afterwards only a sender with a newer run permit than that of `vm` can write the
+        replica.
 
-        :param volumes: the UUIDs of those that are wanted. Others go with the copy; one that is not
-            in it gets no file.
-        :raises BlixardError: FAILED_PRECONDITION where there is no whole copy, it is damaged, or a
-            file lies where one of its disks belongs; RESOURCE_EXHAUSTED for a full disk.
+        :param volumes: the UUIDs of the volumes to promote. Other volumes are removed with the
+            replica; a volume that is not in the replica gets no file.
+        :raises BlixardError: FAILED_PRECONDITION if there is no complete replica, it is damaged, or
+            a file exists at a disk's destination; RESOURCE_EXHAUSTED for a full disk.
         """
         async with self.opened(vm.uuid) as copy:
             async with self.marking_damage(copy):
@@ -213,7 +213,9 @@ class StandbyStore:
             if copy.index.handed:
                 return point
             places = {ROOT: self._layout.vm(vm.uuid).disk}
-            places |= {one: self._layout.volume(one) for one in point.volumes if one in volumes}
+            places |= {
+                volume: self._layout.volume(volume) for volume in point.volumes if volume in volumes
+            }
             if copy.index.sealed is None:
                 await in_thread(partial(_check_free, places.values()))
                 async with self.marking_damage(copy):
@@ -244,7 +246,7 @@ def _check_free(places: Collection[Path]) -> None:
 
 
 def _move(source: Path, place: Path) -> None:
-    """Also to another file system, where zeros become holes."""
+    """Move a file. Across file systems it is copied, and zeros become holes."""
     try:
         source.rename(place)
     except OSError as error:

@@ -66,7 +66,7 @@ async def scrub_step(copy: Copy, point: Point, budget_bytes: int) -> int:
 async def _verify_disk(
     copy: Copy, point: Point, key: str, start: int, budget_bytes: float
 ) -> tuple[int, int]:
-    """Verify from `start` until the budget is spent; returns the offset reached and bytes read."""
+    """Verify from `start` until the budget is spent; return the offset reached and bytes read."""
     kept = point.disks[key]
     path = copy.directory / kept.file
     async with (
@@ -87,7 +87,7 @@ async def _verify_disk(
 
 
 class _Comparison:
-    """Compares one disk. If it is not `covered`, blocks without a checksum get theirs now."""
+    """Compares one disk. If it is not `covered`, missing checksums are recorded instead."""
 
     def __init__(
         self, path: Path, disk: StoredDisk, checksums: Checksums, *, covered: bool
@@ -99,7 +99,7 @@ class _Comparison:
         self.read_bytes = 0
 
     async def window(self, start: int, budget_bytes: float) -> int:
-        """Compare the window that begins at `start`; returns the offset reached."""
+        """Compare the window that begins at `start`, and return the offset reached."""
         length = min(_WINDOW_BYTES, self._disk.size_bytes - start)
         own = await self._disk.own_extents(start, length)
         recorded, parts = await in_thread(partial(self._to_read, start, length, own))
@@ -114,7 +114,8 @@ class _Comparison:
     def _to_read(
         self, start: int, length: int, own: Sequence[Extent]
     ) -> tuple[dict[int, bytes], Iterator[Extent]]:
-        """The blocks that the disk has and those that it should have: either set may be wrong."""
+        """Return the checksums and the blocks that are allocated or recorded; either may
+        be wrong."""
         recorded = self._checksums.read(start, length)
         over_image = extents.within(own, [Extent(0, self._checksums.image_bytes)])
         parts = [

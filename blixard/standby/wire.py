@@ -1,7 +1,8 @@
-"""What a VM's node and a holder say to each other, over a connection that is for one checkpoint.
+"""Defines the replication protocol between a VM's node and a replica node.
 
-The holder begins with `Has`. The sender gives a `Plan`, the pieces, and `End`; the holder answers
-`Stored`, or `Failed` at any time. A sender that gives way just ends the connection.
+Each connection carries one checkpoint. The replica node starts with `Has`. The sender sends a
+`Plan`, the pieces, and `End`. The replica node replies `Stored`, or `Failed` at any time. A sender
+that has to yield the disks to another job just closes the connection.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from blixard.vm.checkpoints import Extent
 
 _LENGTHS = struct.Struct(">II")
 _HEAD_BYTES_MAX = 256 << 20
-"""A plan for every other block of 2 TiB."""
+"""Large enough for a plan that lists every second block of a 2 TiB disk."""
 _BODY_BYTES_MAX = 16 << 20
 _STEP_BYTES = 256 << 10
-"""Who takes so much within the patience is slow, and not frozen."""
+"""The send timeout applies per step of this size, so a slow peer does not count as hung."""
 _SMALL_BYTES = 16 << 10
-"""What is shorter is decoded on the event loop."""
+"""Shorter messages are decoded on the event loop instead of in a thread."""
 
 
 class _Message(msgspec.Struct, frozen=True, array_like=True, tag=True):
@@ -36,7 +37,7 @@ class _Message(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Has(_Message, frozen=True):
-    """The whole copy, and the checkpoint from which to go on with what is owed of it."""
+    """The complete checkpoint, the checkpoint to continue from, and its missing extents."""
 
     whole: Point | None
     size_bytes: int
@@ -45,9 +46,9 @@ class Has(_Message, frozen=True):
 
 
 class Plan(_Message, frozen=True):
-    """What makes the holder whole at a checkpoint. The disks in `new` begin anew.
+    """The extents that complete the replica at a checkpoint. Disks in `new` are sent in full.
 
-    The boot state follows, unless the holder has it.
+    The boot state follows, unless the replica node has it.
     """
 
     point: Point
@@ -60,13 +61,13 @@ class End(_Message, frozen=True):
 
 
 class Stored(_Message, frozen=True):
-    """The checkpoint is whole and durable. The copy takes so much of the holder's disk."""
+    """The checkpoint is complete and durable. `size_bytes` is the replica's disk usage."""
 
     size_bytes: int
 
 
 class Failed(_Message, frozen=True):
-    """Why the holder takes no more."""
+    """The error with which the replica node ends the transfer."""
 
     code: Code
     message: str
@@ -78,14 +79,14 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class Broken(BlixardError):
-    """The connection has ended, or the other end does nothing."""
+    """The connection has closed or timed out."""
 
     def __init__(self, why: str) -> None:
         super().__init__(Code.UNAVAILABLE, why)
 
 
 class Wire:
-    """Messages over a socket, which it does not close. `sent_bytes` counts all that was sent."""
+    """Exchanges messages over a socket, which it does not close. `sent_bytes` counts all bytes."""
 
     def __init__(self, connected: socket.socket, peer: str) -> None:
         connected.setblocking(False)
@@ -95,7 +96,7 @@ class Wire:
         self.sent_bytes = 0
 
     async def send(self, message: Message, body: bytes = b"", *, patience: float) -> None:
-        """:raises Broken: also where the other end takes nothing for `patience` seconds."""
+        """Send a message. :raises Broken: also if the peer stalls for `patience` seconds."""
         encode = partial(msgspec.msgpack.encode, message)
         head = await in_thread(encode) if isinstance(message, Has | Plan) else encode()
         loop = asyncio.get_running_loop()
@@ -112,7 +113,10 @@ class Wire:
             raise self._ended() from error
 
     async def receive(self, *, patience: float | None) -> tuple[Message, memoryview]:
-        """The next message and its body. :raises BlixardError: `Broken`, or what `Failed` says."""
+        """Return the next message and its body.
+
+        :raises BlixardError: `Broken`, or the error in a `Failed` message.
+        """
         head_bytes, body_bytes = _LENGTHS.unpack(await self._read(_LENGTHS.size, patience))
         if head_bytes > _HEAD_BYTES_MAX or body_bytes > _BODY_BYTES_MAX:
             raise self.nonsense()
@@ -129,19 +133,19 @@ class Wire:
     async def expect(
         self, kind: type[Expected], *, patience: float | None
     ) -> tuple[Expected, memoryview]:
-        """As `receive`, where only one kind makes sense."""
+        """Like `receive`, but any other kind of message is a protocol error."""
         message, body = await self.receive(patience=patience)
         if not isinstance(message, kind):
             raise self.nonsense()
         return message, body
 
     def cut(self) -> None:
-        """End the connection, for whoever waits on it too."""
-        with suppress(OSError):  # it has ended
+        """Shut the connection down, which also wakes any task that waits on it."""
+        with suppress(OSError):  # already closed
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def nonsense(self) -> BlixardError:
-        """What to raise where the other end does not keep to this."""
+        """Return the error for a protocol violation by the peer."""
         return BlixardError(Code.INVALID_ARGUMENT, f"{self.peer} sent what makes no sense")
 
     async def _read(self, count: int, patience: float | None) -> memoryview:
