@@ -1,4 +1,4 @@
-"""From a machine to the spec of a VM that is as much like it as can be, and what differs."""
+"""Converts a foreign VM to the closest VM spec, and reports the differences."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from blixard.model.vm_fields import BY_NAME
 from blixard.model.volume import MIB
 
 SAID = frozenset({"vcpus", "memory_mib", "nics", "disks", "firmware", "graphics", *hardware.FIELDS})
-"""The fields that a machine decides even where they are empty: its os sets none of them."""
+"""Fields that the import sets even if they are empty, so that no guest OS preset changes them."""
 
 _NAME_MAX = BY_NAME["name"].maximum
 _BUSES = {bus.value: bus for bus in DiskBus}
@@ -29,7 +29,7 @@ _MODELS = {model.value: model for model in NicModel}
 
 
 def name_for(machine: Machine) -> str:
-    """Its name as a VM can have it. :raises BlixardError: INVALID_ARGUMENT where none is left."""
+    """Derive a valid VM name. :raises BlixardError: INVALID_ARGUMENT if nothing usable remains."""
     letters = unicodedata.normalize("NFKD", machine.name[:1000].casefold())
     plain = "".join(char for char in letters if not unicodedata.combining(char))
     name = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")[:_NAME_MAX].rstrip("-")
@@ -41,7 +41,7 @@ def name_for(machine: Machine) -> str:
 
 
 def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
-    """The VM, without its image. Disks after the first are volumes, of the sizes that are said.
+    """Return the spec, without an image. Disks after the first become volumes of the stated size.
 
     :param taken: MACs that other VMs have.
     """
@@ -50,7 +50,7 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
     cards = [card for card in machine.cards if card.connected]
     model = next((card.model for card in (*cards, *machine.cards)), NicModel.VIRTIO)
     macs = [_mac(card) for card in cards]
-    # Every system has drivers for SATA and e1000.
+    # Fall back to SATA and e1000, for which every OS has drivers.
     bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
     return VmSpec(
         name=name,
@@ -82,13 +82,13 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
 
 
 def overridden(spec: VmSpec, given: Mapping[str, Any]) -> VmSpec:
-    """The spec with the caller's values. A given size also replaces the machine's maximum."""
+    """Return the spec with the caller's values. A given size also clears the imported maximum."""
     maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in given}
     return replace(spec, **{**maximums, **given})
 
 
 def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
-    """The networks for `on_networks`, without those that were given for unplugged cards."""
+    """Return the networks for `on_networks`, omitting those given for unplugged NICs."""
     if len(networks) == len(machine.cards):
         return tuple(compress(networks, (card.connected for card in machine.cards)))
     all_unplugged = machine.cards and not any(card.connected for card in machine.cards)
@@ -96,9 +96,9 @@ def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str
 
 
 def on_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSpec, ...]:
-    """The cards on these networks, one for each or one for all; as they are without any.
+    """Assign networks to NICs: one per NIC or one for all. Without networks, change nothing.
 
-    :raises BlixardError: INVALID_ARGUMENT for another number.
+    :raises BlixardError: INVALID_ARGUMENT for any other number of networks.
     """
     if not networks:
         return tuple(nics)
@@ -108,14 +108,14 @@ def on_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSp
             f"{len(networks)} are given, and the machine's network cards are {len(nics)}: give one "
             "for each, or one for all",
         )
-    each = networks if len(networks) > 1 else [networks[0]] * len(nics)
-    return tuple(NicSpec(network, nic.mac) for nic, network in zip(nics, each, strict=True))
+    per_nic = networks if len(networks) > 1 else [networks[0]] * len(nics)
+    return tuple(NicSpec(network, nic.mac) for nic, network in zip(nics, per_nic, strict=True))
 
 
 def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, ...]:
-    """What the guest finds otherwise in a VM of that spec, a sentence each.
+    """Return a sentence for each difference that the guest will see in a VM with this spec.
 
-    :param state: what came along of its firmware's variables and its TPM.
+    :param state: the firmware variables and TPM state that were imported.
     """
     return (
         *_of_boot(machine, spec, state),
@@ -135,7 +135,7 @@ def _single_line(text: str) -> str:
 
 
 def _labels(tags: Sequence[str]) -> dict[str, str]:
-    """``TAG=true`` for each tag that is a valid label key."""
+    """Return ``TAG=true`` for each tag that is a valid label key."""
     labels: dict[str, str] = {}
     for tag in tags[: BY_NAME["labels"].maximum]:
         with suppress(BlixardError):
@@ -145,7 +145,7 @@ def _labels(tags: Sequence[str]) -> dict[str, str]:
 
 
 def _mac(card: Card) -> str:
-    """As it is written here; empty where the card cannot keep it."""
+    """Return the NIC's normalized MAC, or '' if the MAC is not valid here."""
     mac = card.mac.lower().replace("-", ":")
     if len(mac) == 12:  # VirtualBox writes no separators
         mac = ":".join(mac[start : start + 2] for start in range(0, 12, 2))
@@ -158,7 +158,7 @@ def _mac(card: Card) -> str:
 
 def _volume(part: Part, name: str, bus: DiskBus) -> DiskSpec:
     return DiskSpec(
-        volume=name[:_NAME_MAX].rstrip("-"),  # the number first: a guest sees 20 characters
+        volume=name[:_NAME_MAX].rstrip("-"),  # number first: a guest sees only 20 characters
         size_mib=max(1, -(-part.size_bytes // MIB)),
         read_only=part.read_only and bus is not DiskBus.SATA,
     )

@@ -1,4 +1,4 @@
-"""What a libvirt domain has that the imported VM lacks."""
+"""Reports the features of a libvirt domain that the imported VM will lack."""
 
 from __future__ import annotations
 
@@ -104,12 +104,12 @@ _INTERFACE = Vocabulary({
 
 
 def is_drive(disk: Element) -> bool:
-    """Whether a <disk> is a CD-ROM or floppy drive."""
+    """Return whether a <disk> is a CD-ROM or floppy drive."""
     return disk.get("device") in {"cdrom", "floppy"}
 
 
 def source_of(disk: Element) -> str:
-    """The file, device or volume of a <disk> or <backingStore>; '' if it has none."""
+    """Return the file, device or volume of a <disk> or <backingStore>; '' if it has none."""
     named = (attribute(disk, "source", name) for name in ("file", "dev", "volume", "name"))
     return next(filter(None, named), "")
 
@@ -117,7 +117,7 @@ def source_of(disk: Element) -> str:
 def differences(
     root: Element, disks: Sequence[Element], interfaces: Sequence[Element]
 ) -> Iterator[str]:
-    """One sentence for each difference; `disks` and `interfaces` are in the VM's order."""
+    """Yield one sentence per difference; `disks` and `interfaces` are in the VM's order."""
     if root.get("id", "-1") != "-1":
         yield (
             "the domain was running when its XML was written: shut it down first, because a copy "

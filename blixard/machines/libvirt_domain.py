@@ -1,4 +1,7 @@
-"""A domain of libvirt, as virt-manager makes it. Source: https://libvirt.org/formatdomain.html"""
+"""Reads libvirt domain XML, such as virt-manager creates.
+
+Source: https://libvirt.org/formatdomain.html
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from blixard.model.hardware import GuestClock, GuestOs
 from blixard.model.vm import Firmware
 
 TPM_STATE = "tpm2-00.permall"
-"""The name of its file, which lies in libvirt's own directories."""
+"""The name of the TPM state file, which libvirt keeps in its own directories."""
 
 _BYTES: dict[str, int] = {"b": 1, "bytes": 1} | {
     f"{letter}{ending}": base**power
@@ -38,7 +41,7 @@ _LAST = 9999
 
 
 def platform_problem(root: Element) -> str:
-    """Why such a machine is none that runs here; '' where it is."""
+    """Return why the domain's hypervisor or architecture is unsupported; '' if supported."""
     system = root.find("os/type")
     architecture = "" if system is None else system.get("arch", "x86_64")
     if root.get("type") not in {"kvm", "qemu"} or architecture != "x86_64":
@@ -48,7 +51,7 @@ def platform_problem(root: Element) -> str:
 
 
 def hard_disks(root: Element) -> list[Element]:
-    """Its disks but for CD-ROM and floppy drives, the one that it boots from first.
+    """Return the disks other than CD-ROM and floppy drives, the boot disk first.
 
     Disks without a boot order are sorted as libvirt sorts them: buses in the order of their first
     disk, and on each bus by target name (vda, vdb, ..., vdaa).
@@ -64,7 +67,7 @@ def hard_disks(root: Element) -> list[Element]:
 
 
 def read(root: Element) -> Machine:
-    """:raises BlixardError: INVALID_ARGUMENT."""
+    """Read a <domain> element. :raises BlixardError: INVALID_ARGUMENT."""
     if problem := platform_problem(root):
         raise unreadable(problem)
     listed, interfaces = _listed_disks(root), root.findall("devices/interface")
@@ -102,7 +105,7 @@ def read(root: Element) -> Machine:
 
 
 def memory_mib(root: Element) -> int:
-    """As much as its guest can have."""
+    """Return the domain's maximum memory in MiB."""
     return _mib(root, "memory")
 
 
@@ -127,7 +130,7 @@ def _bus(disk: Element) -> str:
 
 
 def _pci_address(device: Element) -> tuple[int, ...]:
-    """Domain, bus, slot and function; empty if the device has no valid PCI address."""
+    """Return domain, bus, slot and function; empty if the device has no valid PCI address."""
     address = device.find("address[@type='pci']")
     if address is None:
         return ()
@@ -150,15 +153,15 @@ def _os(identifier: str) -> GuestOs:
 
 def _secure_boot(root: Element) -> bool:
     if attribute(root, "os/firmware/feature[@name='enrolled-keys']", "enabled") == "no":
-        return False  # the firmware could, but has no keys to judge by
+        return False  # without enrolled keys the firmware enforces nothing
     if attribute(root, "os/firmware/feature[@name='secure-boot']", "enabled") == "yes":
         return True
     return attribute(root, "os/loader", "secure") == "yes"
 
 
 def _clock(root: Element) -> GuestClock:
-    said = {attribute(root, "clock", name) for name in ("offset", "basis")}
-    return GuestClock.LOCAL if said & {"localtime", "timezone"} else GuestClock.UTC
+    values = {attribute(root, "clock", name) for name in ("offset", "basis")}
+    return GuestClock.LOCAL if values & {"localtime", "timezone"} else GuestClock.UTC
 
 
 def _variables(root: Element) -> Part | None:
@@ -172,7 +175,14 @@ def _disk(root: Element, disk: Element, position: int) -> Part:
     if bus == "scsi":
         index = attribute(disk, "address", "controller", "0")
         controllers = root.iterfind("devices/controller[@type='scsi']")
-        model = next((one.get("model") for one in controllers if one.get("index") == index), None)
+        model = next(
+            (
+                controller.get("model")
+                for controller in controllers
+                if controller.get("index") == index
+            ),
+            None,
+        )
         bus = "scsi" if (model or "").startswith("virtio") else model or "lsilogic"
     return Part(
         label=label,

@@ -1,4 +1,4 @@
-"""A machine as its description has it, whichever hypervisor wrote that."""
+"""Defines the hypervisor-independent model of a foreign VM, and helpers for its readers."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ _WORDS_MAX = 120
 
 
 class Part(Value, frozen=True):
-    """A file of the machine: a disk, the firmware's variables or the TPM's state.
+    """A file of a foreign VM: a disk, the firmware variables or the TPM state.
 
-    `label` is what the description calls it, as ``scsi0``. `file` is a path or a name; empty for a
-    disk that begins empty. `format` is ``raw``, ``qcow2``, another of QEMU's, or empty where the
-    content has to tell. `size_bytes` is a disk's, 0 where it is not said. `bus` is a value of
-    DiskBus, or the name of one that VMs here do not have.
+    `label` is its name in the description, such as ``scsi0``. `file` is a path or a name; empty for
+    a disk that starts empty. `format` is ``raw``, ``qcow2``, another QEMU format, or empty if it
+    must be detected from the content. `size_bytes` is a disk's size, or 0 if not stated. `bus` is a
+    DiskBus value or the name of an unsupported bus.
 
     `position` orders the disks in `Machine.parts`. `href` is an OVF's file reference before URL
-    decoding. `backing_file` is the file that the description says the disk is an overlay of.
+    decoding. `backing_file` is the disk's backing file according to the description.
     """
 
     label: str
@@ -48,9 +48,7 @@ class Part(Value, frozen=True):
 
 
 class Card(Value, frozen=True):
-    """A network card. `model` is in QEMU's words; `network` in people's, empty for QEMU's user
-    network.
-    """
+    """A NIC. `model` is QEMU's name. `network` is descriptive text; '' for user networking."""
 
     mac: str = ""
     model: str = "virtio"
@@ -59,8 +57,10 @@ class Card(Value, frozen=True):
 
 
 class Machine(Value, frozen=True):
-    """`disks` begin with the one that it boots from. `differences` say what of it no VM here has,
-    a sentence each. `max_vcpus` and `max_memory_mib` are 0 unless they exceed the current values.
+    """A foreign VM. `disks` starts with the boot disk.
+
+    `differences` has a sentence for each feature that cannot be imported. `max_vcpus` and
+    `max_memory_mib` are 0 unless they exceed the current values.
     """
 
     is_ovf: bool = False
@@ -88,7 +88,7 @@ class Machine(Value, frozen=True):
 
     @property
     def parts(self) -> tuple[Part, ...]:
-        """All parts that have a file, the small ones first.
+        """All parts that have a file: firmware variables, TPM state, then the disks.
 
         Clients name the files of an upload by their index here, so the order must be the same in
         every version. It follows `Part.position`, not the order in which the guest gets its disks.
@@ -99,12 +99,12 @@ class Machine(Value, frozen=True):
 
 
 def base_name(path: str) -> str:
-    """The last component of a Unix or Windows path."""
+    """Return the last component of a Unix or Windows path."""
     return path.replace("\\", "/").rpartition("/")[2]
 
 
 def check_counts(disks: int, cards: int) -> None:
-    """Readers call this before they look at any disk or card, which bounds their work.
+    """Check the device counts. Readers call this first, which bounds their work per device.
 
     :raises BlixardError: INVALID_ARGUMENT if there are more than a VM can have.
     """
@@ -117,7 +117,7 @@ def check_counts(disks: int, cards: int) -> None:
 
 
 def capped(differences: Iterable[str]) -> tuple[str, ...]:
-    """The first `DIFFERENCES_MAX` distinct differences, and a count of the rest."""
+    """Return the first `DIFFERENCES_MAX` distinct differences, and a count of the rest."""
     listed: dict[str, None] = {}
     more = 0
     for difference in differences:
@@ -129,14 +129,14 @@ def capped(differences: Iterable[str]) -> tuple[str, ...]:
 
 
 def words(text: str) -> str:
-    """A stranger's text as messages quote it: one line, not long, nothing that terminals act on."""
+    """Make untrusted text safe to quote: one short line without control characters."""
     start = text[: 4 * _WORDS_MAX]  # many devices may refer to the same long text
     line = " ".join("".join(char if char.isprintable() else " " for char in start).split())
     return line if len(line) <= _WORDS_MAX else f"{line[:_WORDS_MAX]}..."
 
 
 def number(text: str, what: str) -> int:
-    """:raises BlixardError: INVALID_ARGUMENT, naming `what`, unless it is a whole number."""
+    """Parse a non-negative integer. :raises BlixardError: INVALID_ARGUMENT, naming `what`."""
     digits = text.strip()
     if not (digits.isascii() and digits.isdecimal() and len(digits) < 20):
         raise unreadable(f"{what} is '{words(text)}', where a whole number belongs")
@@ -144,17 +144,17 @@ def number(text: str, what: str) -> int:
 
 
 def unreadable(problem: str) -> BlixardError:
-    """Why no VM is made of a description."""
+    """Return the error for a description that cannot be imported."""
     return invalid("", f"the machine's description: {problem}")
 
 
 def left_out(what: str) -> str:
-    """The difference that a device makes which VMs here do not have."""
+    """Return the sentence that reports an unsupported device."""
     return f"{words(what)} does not come along"
 
 
 def disc_left_out(name: str) -> str:
-    """The difference that an empty CD-ROM drive makes."""
+    """Return the sentence that reports a CD-ROM image that is not imported."""
     return f"{left_out(f'the disc {name}')}: import it as an image, and give it as cdrom"
 
 

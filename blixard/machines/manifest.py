@@ -1,4 +1,4 @@
-"""The manifest of an OVF package (the .mf file): checksums of the package's files."""
+"""Reads the manifest of an OVF package (the .mf file) and verifies its checksums."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from blixard.machines.text import decoded
 from blixard.model.errors import invalid
 
 COMMON_ALGORITHMS = ("sha1", "sha256", "sha512")
-"""Those that OVF tools write. A file that precedes its manifest is hashed with all of them."""
+"""The algorithms that OVF tools use. A file that precedes its manifest is hashed with all."""
 
 BYTES_MAX = 4 << 20
 
 _LINES_MAX = 10_000
 _BY_LENGTH = {40: "sha1", 64: "sha256", 128: "sha512"}
-# As OVF and OpenSSL write a line; OpenSSL 3 says SHA2-256 for SHA256.
+# The line format of OVF and OpenSSL; OpenSSL 3 writes SHA2-256 for SHA256.
 _TAGGED = re.compile(
     r"(?P<kind>MD5|SHA-?1|SHA(?:2?-)?(?:224|256|384|512))\s*\((?P<name>.+)\)\s*=\s*"
     r"(?P<hex>[0-9a-f]{1,128})",
@@ -41,7 +41,7 @@ class Digests:
             digest.update(data)
 
     def get(self, algorithm: str) -> str:
-        """The hash in hexadecimal; '' if it was not computed."""
+        """Return the hash in hexadecimal; '' if it was not computed."""
         return self._hashes[algorithm].hexdigest() if algorithm in self._hashes else ""
 
 
@@ -80,12 +80,12 @@ class Manifest:
         return tuple(self._sums)
 
     def names_of_description(self, name: str) -> tuple[str, ...]:
-        """The names under which the OVF is listed; users often rename the file."""
+        """Return the names under which the OVF is listed; users often rename the file."""
         listed = [known for known in self._sums if known.lower().endswith(".ovf")]
         return tuple(listed) if len(listed) == 1 else (name,)
 
     def algorithms(self, names: Iterable[str]) -> set[str]:
-        """The algorithms of the checksums of a file that has these names."""
+        """Return the checksum algorithms listed for a file that has these names."""
         return {algorithm for algorithm, _ in self._of(names)}
 
     def verify(self, names: Iterable[str], digests: Digests, file: str) -> None:

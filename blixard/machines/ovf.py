@@ -1,4 +1,4 @@
-"""A machine in the Open Virtualization Format, as VMware and VirtualBox export it."""
+"""Reads a VM in the Open Virtualization Format, as VMware and VirtualBox export it."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _NO_ADDRESS = 1 << 32
 
 
 def read(root: Element) -> Machine:
-    """:raises BlixardError: INVALID_ARGUMENT."""
+    """Read an <Envelope> element. :raises BlixardError: INVALID_ARGUMENT."""
     old = is_version_0_9(root)
     try:
         return _machine(Envelope(root))
@@ -86,7 +86,7 @@ def _machine(envelope: Envelope) -> Machine:
 
 
 def _only(envelope: Envelope, kind: str, what: str) -> Element:
-    """The item of a kind; that of the chosen size comes last, and replaces the general one."""
+    """Return the last item of a type: a deployment option's item overrides the general item."""
     found = envelope.of_type(kind)
     if not found:
         raise unreadable(f"its VirtualHardwareSection has no Item for the {what}")
@@ -103,8 +103,10 @@ def _bytes(unit: str) -> int:
 
 
 def _system_name(system: Element) -> str:
-    said = (text_at(system, f"OperatingSystemSection/{name}") for name in ("OSType", "Description"))
-    return " ".join((attribute(system, "OperatingSystemSection", "osType"), *said)).lower()
+    texts = (
+        text_at(system, f"OperatingSystemSection/{name}") for name in ("OSType", "Description")
+    )
+    return " ".join((attribute(system, "OperatingSystemSection", "osType"), *texts)).lower()
 
 
 def _os(named: str, *, windows: bool) -> GuestOs:
@@ -114,7 +116,7 @@ def _os(named: str, *, windows: bool) -> GuestOs:
 
 
 def _address(item: Element | None, *tags: str) -> int:
-    """The first of these fields that holds a number."""
+    """Return the number in the first of these fields that holds one, or `_NO_ADDRESS`."""
     for tag in tags:
         text = "" if item is None else text_at(item, tag)
         if re.fullmatch(r"[0-9]{1,9}", text):
@@ -123,7 +125,7 @@ def _address(item: Element | None, *tags: str) -> int:
 
 
 def _disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[Part, ...], bool]:
-    """The disks with the boot disk first, and whether the boot disk is a guess.
+    """Return the disks with the boot disk first, and whether the boot disk is a guess.
 
     The order is by controller type, controller number and address on the controller. OVF does not
     rank controller types, so they keep the order of their first disks.
@@ -180,7 +182,7 @@ def _disk(envelope: Envelope, item: Element, bus: str, position: int) -> Part:
 
 
 def _file(envelope: Envelope, disk: Element, label: str) -> Element | None:
-    """None for a disk that begins empty."""
+    """Return a disk's <File> element, or None for a disk that starts empty."""
     if disk.get("parentRef"):
         raise unreadable(f"disk {label} holds only changes: export the machine without snapshots")
     if not disk.get("fileRef", "").strip():
@@ -194,7 +196,7 @@ def _file(envelope: Envelope, disk: Element, label: str) -> Element | None:
 
 
 def _controller_type(controller: Element | None) -> str:
-    """ide, scsi, sata or nvme, as in VMware's device names."""
+    """Return ide, scsi, sata or nvme, as in VMware's device names."""
     bus = _bus(controller)
     return bus if bus in {"ide", "sata", "nvme"} else "scsi"
 
@@ -219,5 +221,5 @@ def _card(item: Element) -> Card:
         mac=text_at(item, "Address"),
         model="virtio" if model.startswith("virtio") else words(model),
         network=words(f"network {text_at(item, 'Connection')}"),
-        connected=not any(said.lower() in {"false", "0"} for said in at_power_on),
+        connected=not any(value.lower() in {"false", "0"} for value in at_power_on),
     )

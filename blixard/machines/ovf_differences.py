@@ -1,4 +1,4 @@
-"""What an OVF describes that the imported VM lacks."""
+"""Reports the features of an OVF description that the imported VM will lack."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ _ITEM = Vocabulary({
 
 
 def differences(envelope: Envelope) -> Iterator[str]:
-    """One sentence for each difference."""
+    """Yield one sentence per difference."""
     system = envelope.system
     if envelope.of_type(CARD):
         yield "network cards have other places, so that Linux may name them anew: enp1s0, enp2s0"

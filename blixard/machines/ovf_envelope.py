@@ -1,4 +1,4 @@
-"""An OVF envelope with one virtual system, indexed so that every reference is a lookup.
+"""Indexes an OVF envelope with one virtual system, so that every reference is a lookup.
 
 Sources: DMTF DSP0243 (OVF), and CIM_ResourceAllocationSettingData for the types of resources.
 """
@@ -22,7 +22,10 @@ _OTHER_DEVICES = frozenset({"", "0", "1", "34"})
 
 
 class Envelope:
-    """:raises BlixardError: INVALID_ARGUMENT unless there is exactly one virtual system."""
+    """An indexed OVF envelope.
+
+    :raises BlixardError: INVALID_ARGUMENT unless there is exactly one virtual system.
+    """
 
     def __init__(self, root: Element) -> None:
         _upgrade_0_9(root)
@@ -44,7 +47,7 @@ class Envelope:
             if item.tag in ITEMS and item.get("bound", "normal") == "normal" and self._applies(item)
         ]
         self.items = sorted(items, key=lambda item: "configuration" in item.attrib)
-        """The devices of the default deployment option; those for this option only come last."""
+        """The devices of the default deployment option; option-specific items come last."""
         self.config = {
             entry.get("key", "").lower(): entry.get("value", "").lower()
             for entry in self.hardware
@@ -54,16 +57,16 @@ class Envelope:
         self._properties = self._property_values()
 
     def of_type(self, kind: str) -> list[Element]:
-        """The items of a resource type."""
+        """Return the items of a resource type."""
         return [item for item in self.items if resource_type(item) == kind]
 
     def disk_items(self) -> list[Element]:
-        """The items that are hard disks, in the order of the description."""
+        """Return the items that are hard disks, in the order of the description."""
         logical = [item for item in self.of_type(LOGICAL_DISK) if resource_id(item) in self.disks]
         return [*self.of_type(DISK), *logical]
 
     def quantity(self, text: str, what: str) -> int:
-        """A whole number, or the default value of the property that ``${key}`` refers to."""
+        """Parse an integer, or the default value of the property that ``${key}`` refers to."""
         text = text.strip()
         if text.startswith("${") and text.endswith("}"):
             if not self._properties.get(text[2:-1]):
@@ -92,19 +95,19 @@ class Envelope:
 
 
 def resource_type(item: Element) -> str:
-    """An item's CIM resource type; '' for an NVDIMM, which is neither memory nor a controller."""
+    """Return an item's CIM resource type; '' for an NVDIMM, which is no RAM or controller."""
     kind = text_at(item, "ResourceType")
     nvdimm = kind != DISK and "nvdimm" in text_at(item, "ResourceSubType").lower()
     return "" if nvdimm else kind
 
 
 def resource_id(item: Element) -> str:
-    """The ID in ``ovf:/disk/ID`` or ``ovf:/file/ID``."""
+    """Return the ID in ``ovf:/disk/ID`` or ``ovf:/file/ID``."""
     return text_at(item, "HostResource").rpartition("/")[2]
 
 
 def is_tpm(item: Element) -> bool:
-    """Whether an item is a TPM. Exporters do not agree on a resource type for it."""
+    """Return whether an item is a TPM. Exporters do not agree on a resource type for it."""
     tags = ["ResourceSubType"]
     if resource_type(item) in _OTHER_DEVICES:
         tags += ["OtherResourceType", "ElementName", "Caption", "Type", "Device"]
@@ -112,7 +115,7 @@ def is_tpm(item: Element) -> bool:
 
 
 def is_version_0_9(root: Element) -> bool:
-    """Whether the envelope has the form from before OVF 1.0. Call this before `Envelope`."""
+    """Return whether the envelope predates OVF 1.0. Call this before `Envelope` rewrites it."""
     return root.get("version") == "0.9" or root.find("Content") is not None
 
 

@@ -1,4 +1,4 @@
-"""A VM of Proxmox VE: /etc/pve/qemu-server/ID.conf, as qm.conf(5) describes it."""
+"""Reads a Proxmox VE configuration: /etc/pve/qemu-server/ID.conf, see qm.conf(5)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _CARD = re.compile(r"net([0-9]{1,2})")
 _MAC = re.compile(r"[0-9a-f]{2}([:-][0-9a-f]{2}){5}", re.IGNORECASE)
 _SIZE = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)([KMGT]?)")
 _BOOT_ORDER = ("ide", "scsi", "virtio", "sata")
-"""In which Proxmox looks for a disk to boot from, where nothing is said."""
+"""The bus order in which Proxmox looks for a boot disk by default."""
 _YES = {"1", "yes", "on", "true"}
 _SYSTEMS = {"win11": GuestOs.WINDOWS_11, "win10": GuestOs.WINDOWS_10, "l26": GuestOs.LINUX}
 _LEFT_OUT = {
@@ -74,11 +74,11 @@ _OPTIONS = {
     "tpmstate0": (*_VOLUME_OPTIONS, "version"),
     "vga": ("type",),
 }
-"""The recognized options of other settings. The first is the one that needs no name."""
+"""The recognized options of other settings. The first option may be given without its name."""
 
 
 def read(text: str) -> Machine:
-    """:raises BlixardError: INVALID_ARGUMENT."""
+    """Read a configuration. :raises BlixardError: INVALID_ARGUMENT."""
     settings, notes, sections = _settings(text)
     _check(settings)
     disks, cards = _disks(settings), _cards(settings)
@@ -116,7 +116,7 @@ def read(text: str) -> Machine:
 
 
 def _settings(text: str) -> tuple[Settings, str, list[str]]:
-    """What the VM is now, its notes, and the names of the sections that follow."""
+    """Return the VM's current settings, its notes, and the names of the sections that follow."""
     settings: dict[str, str] = {}
     notes: list[str] = []
     lines = [line.strip() for line in text.splitlines()]
@@ -152,9 +152,9 @@ def _check(settings: Settings) -> None:
 
 
 def _options(value: str, first: str) -> dict[str, str]:
-    """``a,b=c`` by name; `first` is the name of what has none."""
-    pairs = (one.strip().partition("=") for one in value.split(",") if one.strip())
-    return dict((name, said) if equals else (first, name) for name, equals, said in pairs)
+    """Parse ``a,b=c`` into a dict; an unnamed value gets the key `first`."""
+    pairs = (option.strip().partition("=") for option in value.split(",") if option.strip())
+    return dict((name, text) if equals else (first, name) for name, equals, text in pairs)
 
 
 def _is_on(value: str | None) -> bool:
@@ -179,7 +179,7 @@ def _boot_order(settings: Settings) -> list[str]:
 
 
 def _disks(settings: Settings) -> list[str]:
-    """Their keys, in the order in which the VM tries to boot."""
+    """Return the keys of the disks in boot order."""
     order = dict.fromkeys((*_boot_order(settings), settings.get("bootdisk", "")))
     ranks = {key: rank for rank, key in enumerate(order)}
     ranked = [
@@ -221,9 +221,9 @@ def _cards(settings: Settings) -> list[str]:
 def _card(value: str) -> Card:
     options = _options(value, "model")
     model, mac = options.get("model", ""), options.get("macaddr", "")
-    for name, said in options.items():
-        if name != "macaddr" and _MAC.fullmatch(said):
-            model, mac = name, said
+    for name, text in options.items():
+        if name != "macaddr" and _MAC.fullmatch(text):
+            model, mac = name, text
     bridge = f"bridge {options['bridge']}" if "bridge" in options else ""
     vlan = f", VLAN {options['tag']}" if "tag" in options else ""
     guarded = ", behind Proxmox's firewall" if _is_on(options.get("firewall")) else ""
@@ -263,7 +263,7 @@ def _differences(settings: Settings, sections: list[str]) -> Iterator[str]:
 
 
 def _unrecognized(settings: Settings) -> Iterator[str]:
-    """Every setting and option that is neither imported nor reported in its own sentence."""
+    """Report the settings and options that are neither imported nor reported elsewhere."""
     others = []
     for key, value in settings.items():
         if _DRIVE.fullmatch(key):
@@ -288,6 +288,6 @@ def _unrecognized(settings: Settings) -> Iterator[str]:
 
 
 def _other_options(value: str, recognized: tuple[str, ...]) -> Iterator[str]:
-    for name, said in _options(value, recognized[0]).items():
-        if name not in recognized and not _MAC.fullmatch(said):  # a card is written MODEL=MAC
+    for name, text in _options(value, recognized[0]).items():
+        if name not in recognized and not _MAC.fullmatch(text):  # a card is written MODEL=MAC
             yield name

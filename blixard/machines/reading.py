@@ -1,4 +1,4 @@
-"""The one way in: from a description's bytes to the machine, whichever kind it is."""
+"""Detects the format of a VM description and reads it. This is the package's entry point."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from blixard.machines.text import decoded, tree
 from blixard.model.errors import invalid
 
 SUFFIXES = (".ovf", ".conf", ".xml")
-"""How the names of descriptions end."""
+"""The file name suffixes of descriptions."""
 DESCRIPTION_MAX = 4 << 20
-"""An OVF with a licence in several languages has some hundred KiB."""
+"""Size limit. An OVF with a licence in several languages has a few hundred KiB."""
 BARE_DISK_REMEDY = (
     "import the .ovf or .ova that belongs to the disk, or import the disk with blixard image "
     "import and create a VM from that image with blixard vm create"
@@ -25,11 +25,11 @@ _VMX = re.compile(r"^virtualHW\.version\s*=", re.MULTILINE | re.IGNORECASE)
 
 
 def read(data: bytes, root_disk: str = "") -> Machine:
-    """The machine of an OVF, a Proxmox configuration or a libvirt domain's XML, told by content.
+    """Read an OVF, a Proxmox configuration or libvirt domain XML, detected by content.
 
     :param root_disk: the label or file name of the disk to boot from, instead of the reader's
         choice.
-    :raises BlixardError: INVALID_ARGUMENT, with what is wrong and where.
+    :raises BlixardError: INVALID_ARGUMENT, with the problem and its location.
     """
     if len(data) > DESCRIPTION_MAX:
         raise unreadable(f"it has more than {DESCRIPTION_MAX} bytes")

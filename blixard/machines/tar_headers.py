@@ -1,4 +1,4 @@
-"""The headers of a tar archive in ustar, GNU or PAX format, parsed without IO.
+"""Parses the headers of a tar archive in ustar, GNU or PAX format, without IO.
 
 The client seeks through a local file and the daemon reads a stream. Both use this parser, so they
 accept the same archives. Source: pax(1) in POSIX.1-2017, "pax Interchange Format".
@@ -57,7 +57,7 @@ class HeaderParser:
         self._pending: dict[bytes, bytes] = {}
 
     def parse(self, block: bytes) -> Entry:
-        """The entry that a header block begins."""
+        """Return the entry that a header block describes."""
         try:
             header = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
         except tarfile.HeaderError as error:
@@ -94,10 +94,10 @@ class HeaderParser:
 
 
 def members(read: Callable[[int, int], bytes], size: int) -> Iterator[Member]:
-    """The files of an archive of `size` bytes, without reading their content.
+    """Yield the files of an archive of `size` bytes, without reading their content.
 
-    :param read: returns a number of bytes (the second argument) at an offset (the first).
-    :raises BlixardError: INVALID_ARGUMENT; for a file that is cut short, after yielding it.
+    :param read: ``read(offset, length)`` returns bytes of the archive.
+    :raises BlixardError: INVALID_ARGUMENT; for a truncated file, after yielding it.
     """
     parser, offset = HeaderParser(), 0
     while offset < size and any(block := read(offset, BLOCK_BYTES)):
@@ -115,7 +115,7 @@ def members(read: Callable[[int, int], bytes], size: int) -> Iterator[Member]:
 
 
 def first_name(start: bytes) -> str | None:
-    """The name in the first header of a file that begins so; None if it is no tar archive."""
+    """Return the name in the first header, given a file's first bytes; None if it is not tar."""
     try:
         return tarfile.TarInfo.frombuf(start[:BLOCK_BYTES], "utf-8", "surrogateescape").name
     except tarfile.HeaderError:
@@ -123,12 +123,12 @@ def first_name(start: bytes) -> str | None:
 
 
 def cut_short(size: int, name: str) -> BlixardError:
-    """The error for an archive that ends inside a member."""
+    """Return the error for an archive that ends inside a member."""
     return refused(f"is cut short: it ends after {size} bytes, in {words(name)}")
 
 
 def _pax_records(data: bytes) -> dict[bytes, bytes]:
-    """Each record is a line ``LENGTH KEY=VALUE``, where LENGTH counts the whole line."""
+    """Parse records of the form ``LENGTH KEY=VALUE``, where LENGTH counts the whole line."""
     records, start = {}, 0
     while start < len(data) and data[start]:
         digits = data[start : start + 21].partition(b" ")[0]

@@ -1,4 +1,4 @@
-"""A description's bytes as text, and as an XML tree."""
+"""Decodes a description into text, and parses XML with limits on size and depth."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _DECLARATION = re.compile(r"\A\s*<\?xml[^>]*\?>")
 
 
 def decoded(data: bytes) -> str:
-    """The text, as editors and shells save it. :raises BlixardError: INVALID_ARGUMENT."""
+    """Decode text as editors and shells save it. :raises BlixardError: INVALID_ARGUMENT."""
     try:
         return saved_text.decode(data)
     except saved_text.NotText as error:
@@ -25,7 +25,7 @@ def decoded(data: bytes) -> str:
 
 
 def tree(text: str) -> Element:
-    """The root, with all names stripped of their namespaces, which vary with the writer's version.
+    """Parse XML and return the root. Namespaces are stripped, as they vary between exporters.
 
     :raises BlixardError: INVALID_ARGUMENT, with the line.
     """
@@ -37,7 +37,7 @@ def tree(text: str) -> Element:
     parser.StartElementHandler = builder.start
     parser.EndElementHandler = builder.end
     parser.CharacterDataHandler = builder.tree.data
-    # What the declaration says of the encoding is often wrong, once an editor has saved the file.
+    # Drop the XML declaration: its encoding is often wrong once an editor has saved the file.
     body = _DECLARATION.sub(lambda found: "\n" * found[0].count("\n"), text)
     try:
         parser.Parse(body, True)
@@ -74,18 +74,18 @@ class _BoundedBuilder:
 
 
 def _refuse_doctype(*_: object) -> None:
-    """A DOCTYPE can define entities that expand without limit."""
+    """Reject a DOCTYPE, because it can define entities that expand without limit."""
     raise unreadable("it has a DOCTYPE, which neither OVF nor libvirt writes: take that out")
 
 
 def attribute(element: Element, path: str, name: str, default: str = "") -> str:
-    """That of the first element at a path."""
+    """Return an attribute of the first element at a path."""
     found = element.find(path)
     return default if found is None else found.get(name, default)
 
 
 def text_at(element: Element, path: str) -> str:
-    """The text of the first element at a path, without surrounding white space."""
+    """Return the text of the first element at a path, without surrounding white space."""
     return element.findtext(path, "").strip()
 
 

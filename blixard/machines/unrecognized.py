@@ -1,4 +1,4 @@
-"""Finds the settings of a description that a reader does not recognize, and words them.
+"""Finds and reports the settings of a description that a reader does not recognize.
 
 Readers list what they understand, and everything else is reported. A setting that a newer
 hypervisor adds is therefore never dropped silently.
@@ -34,7 +34,7 @@ class Vocabulary:
         }
 
     def unrecognized(self, element: Element, path: str = "") -> Iterator[str]:
-        """The paths of all other elements and attributes, as ``cpu`` or ``driver/@cache``."""
+        """Yield the paths of unrecognized elements and attributes, like ``driver/@cache``."""
         if path in self._complete:
             return
         values = self._values.get(path)
@@ -52,7 +52,7 @@ class Vocabulary:
 
 
 def settings_left_out(names: Iterable[str], owner: str = "") -> Iterator[str]:
-    """Differences that name these settings. Values are not quoted: some are passwords."""
+    """Yield sentences that name these settings. Values are omitted: some are passwords."""
     distinct = list(dict.fromkeys(names))
     of_owner = f" of {words(owner)}" if owner else ""
     for start in range(0, len(distinct), _NAMES_PER_LINE):

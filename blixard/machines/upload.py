@@ -1,4 +1,4 @@
-"""The tar archive in which the client sends a description and its files to ImportVm.
+"""Defines the tar archive in which the client sends a description and its files to ImportVm.
 
 ``machine.conf``
     the description, in any of the three formats; always first;
@@ -34,12 +34,12 @@ class DiskSample(NamedTuple):
     tail: bytes
 
     def encode(self) -> bytes:
-        """The content of a ``.sample`` member."""
+        """Return the content of a ``.sample`` member."""
         return _SIZE.pack(self.size) + self.head + self.tail
 
     @classmethod
     def decode(cls, data: bytes) -> DiskSample:
-        """The reverse of `encode`. :raises BlixardError: INVALID_ARGUMENT."""
+        """Parse a ``.sample`` member. :raises BlixardError: INVALID_ARGUMENT."""
         size = int.from_bytes(data[: _SIZE.size], "big")
         head_end = _SIZE.size + min(size, HEAD_BYTES)
         if len(data) != head_end + min(size, TAIL_BYTES):

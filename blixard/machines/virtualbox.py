@@ -1,4 +1,4 @@
-"""The vbox:Machine element, in which VirtualBox exports what OVF has no field for.
+"""Reads the vbox:Machine element, in which VirtualBox exports what OVF has no field for.
 
 Source: VirtualBox-settings.xsd in VirtualBox's sources.
 """
@@ -49,12 +49,12 @@ class VirtualBoxSettings:
         self.has_tpm = self._tpm != "none"
 
     def clock(self, default: GuestClock) -> GuestClock:
-        """The time that the real-time clock shows."""
-        said = attribute(self._machine, ".//RTC", "localOrUTC").lower()
-        return {"utc": GuestClock.UTC, "local": GuestClock.LOCAL}.get(said, default)
+        """Return whether the real-time clock shows UTC or local time."""
+        value = attribute(self._machine, ".//RTC", "localOrUTC").lower()
+        return {"utc": GuestClock.UTC, "local": GuestClock.LOCAL}.get(value, default)
 
     def completed(self, cards: Sequence[Card]) -> tuple[Card, ...]:
-        """The cards with their MAC addresses and cables. The export has one per enabled slot."""
+        """Return the NICs with MACs and link states added. The OVF has one per enabled slot."""
         adapters = self._machine.findall(f"{_ADAPTER}[@enabled='true']")
         adapters.sort(key=lambda adapter: number(adapter.get("slot", "0"), "an adapter's slot"))
         known = [
@@ -68,7 +68,7 @@ class VirtualBoxSettings:
         return (*known, *cards[len(known) :])
 
     def differences(self) -> Iterator[str]:
-        """What the VM lacks of these settings."""
+        """Yield a sentence for each VirtualBox setting that cannot be imported."""
         if self._tpm == "v1_2":
             yield OLD_TPM
         yield from settings_left_out(_MACHINE.unrecognized(self._machine), "VirtualBox")
