@@ -1,4 +1,4 @@
-"""Good YAML that says something else than it seems to: nothing of it is quoted."""
+"""Finds valid YAML that does not mean what it appears to. Messages never quote values."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.cloud_init.outline import distinct, entries, line
 from blixard.model.saved_text import DASHES, INVISIBLE, QUOTES, SPACES, lookalike
 
 SHOWN_MAX = 5
-# Where YAML's own marks stand: at a word's beginning, and after a key's colon or an item's dash.
+# Positions of YAML syntax: the start or end of a scalar, and after a key's colon or an item's dash.
 _ODD = re.compile(
     rf"\A(?P<first>[{QUOTES}{SPACES}{INVISIBLE}]|[{DASHES}](?=\s))"
     rf"|\A(?:-|[\w-]+:)(?P<second>[{SPACES}{INVISIBLE}])"
@@ -20,28 +20,28 @@ _ODD = re.compile(
 
 
 def lookalikes(top: yaml.Node | None) -> Iterator[str]:
-    """Quotes, spaces and dashes of a word processor, which YAML takes for letters."""
+    """Report word-processor quotes, spaces and dashes, which YAML treats as ordinary letters."""
     for node in nodes(top):
         if not isinstance(node, yaml.ScalarNode) or node.style in {"|", ">"}:
             continue
         found = _ODD.search(node.value)
         odd = found and (found["first"] or found["second"] or found["last"])
-        # In quotes, all that can be seen is meant.
+        # Inside quotes, visible characters are assumed to be intentional.
         if odd and (not node.style or odd in INVISIBLE):
             yield f"line {line(node)}: it has {lookalike(odd)}; to YAML this is a letter"
 
 
 def capitals(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator[str]:
-    """Keys that cloud-init knows in lower case alone."""
+    """Report keys that cloud-init recognizes only in lower case."""
     for key in distinct(keys):
         if key.value not in known and key.value.lower() in known:
             yield f"line {line(key)}: cloud-init knows {key.value.lower()} in lower case alone"
 
 
 def twice(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
-    """Keys that are there again: YAML's readers drop the first in silence.
+    """Report duplicate keys, because YAML parsers silently drop the first value.
 
-    :param known: those that may be named; any other could be a secret.
+    :param known: the keys that a message may name; any other key could be a secret.
     """
     for node in nodes(top):
         lines: dict[tuple[str, str], int] = {}
@@ -55,7 +55,7 @@ def twice(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
 
 
 def nodes(top: yaml.Node | None) -> Iterator[yaml.Node]:
-    """All nodes, each once, in the order of the text."""
+    """Yield every node once, in document order."""
     left, seen = [] if top is None else [top], set[int]()
     while left:
         node = left.pop()
@@ -64,11 +64,11 @@ def nodes(top: yaml.Node | None) -> Iterator[yaml.Node]:
         seen.add(id(node))
         yield node
         if isinstance(node, yaml.MappingNode):
-            left += [each for pair in reversed(node.value) for each in reversed(pair)]
+            left += [child for pair in reversed(node.value) for child in reversed(pair)]
         elif isinstance(node, yaml.SequenceNode):
             left += reversed(node.value)
 
 
 def first_few(problems: Iterable[str]) -> tuple[str, ...]:
-    """Each once, and no more than a reader takes in: the others are of the same kind."""
+    """Return the first `SHOWN_MAX` distinct problems; further problems are usually similar."""
     return tuple(dict.fromkeys(problems))[:SHOWN_MAX]

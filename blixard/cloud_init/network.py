@@ -1,4 +1,4 @@
-"""network-config, versions 1 and 2: judged, read, fitted to other cards, and written.
+"""Checks, reads, adapts and generates cloud-init's network-config, versions 1 and 2.
 
 Source: https://docs.cloud-init.io/en/latest/reference/network-config.html
 """
@@ -31,7 +31,7 @@ _KEYS = (
 
 
 def problems(text: str) -> tuple[str, ...]:
-    """Why a guest ignores or misreads a network-config, with the line; empty where it does not."""
+    """Return the reasons, with line numbers, why a guest would ignore or misread the config."""
     if not text.strip() or text.lstrip().startswith("## template:"):
         return ()
     text = with_line_feeds(unmarked(text))
@@ -69,7 +69,7 @@ def _misspelled(top: yaml.Node) -> Iterator[str]:
     for mac in distinct(mac for key, mac in pairs if key.value in _MAC_KEYS):
         if not isinstance(mac, yaml.ScalarNode):
             continue
-        # Pairs of digits below 60 are a number to YAML.
+        # YAML 1.1 parses colon-separated numbers below 60 as a base-60 integer.
         if mac.tag.endswith(":int") or spelling.mac(mac.value) != mac.value:
             yield (
                 f"line {line(mac)}: cloud-init wants a MAC address in quotes, in lower case and "
@@ -89,16 +89,16 @@ def _is(node: yaml.Node | None, text: str) -> bool:
     return isinstance(node, yaml.ScalarNode) and node.value == text
 
 
-@lru_cache(maxsize=4096)  # those of all VMs are looked at for each new one
+@lru_cache(maxsize=4096)  # every new VM is compared with the configs of all VMs
 def static_addresses(text: str) -> frozenset[str]:
-    """The IP addresses that a guest gives itself by its network-config."""
+    """Return the static IP addresses that a network-config assigns."""
     try:
         top = root(text)
     except NoYaml:
         return frozenset()
     config = value(top, "network") or top
     given = _given_1(config) if _is(value(config, "version"), "1") else _given_2(config)
-    return frozenset(address for each in distinct(given) if (address := _address(each)))
+    return frozenset(address for node in distinct(given) if (address := _address(node)))
 
 
 def _given_1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
@@ -114,7 +114,7 @@ def _given_2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
     devices = distinct(device for section in sections for _, device in entries(section))
     for addresses in distinct(value(device, "addresses") for device in devices):
         for address in items(addresses):
-            # With options it is the key of a mapping.
+            # An address with options is the key of a mapping.
             yield next((key for key, _ in entries(address)), address)
 
 
@@ -127,7 +127,7 @@ def _address(node: yaml.Node | None) -> str:
 
 
 def with_macs(text: str, macs: Mapping[str, str]) -> str:
-    """The text with each MAC of `macs` (lower case) replaced; the rest stays as it is."""
+    """Return the text with each MAC in `macs` (lower case) replaced, and no other change."""
     if not text or not macs:
         return text
     any_of = re.compile("|".join(map(re.escape, macs)), re.IGNORECASE)
@@ -135,10 +135,10 @@ def with_macs(text: str, macs: Mapping[str, str]) -> str:
 
 
 def by_dhcp(macs: Sequence[str]) -> str:
-    """A network-config by which each card asks for its address.
+    """Return a network-config that enables DHCP on every NIC.
 
-    By itself cloud-init brings up a single card. The first one has the default route here too, and
-    a boot does not wait for the others: theirs may be a network without DHCP.
+    By default cloud-init brings up only one NIC. The first NIC keeps the default route, and boot
+    does not wait for the others, because their networks may have no DHCP server.
     """
     devices = {}
     for at, mac in enumerate(macs):

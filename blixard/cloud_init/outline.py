@@ -1,4 +1,4 @@
-"""A YAML text as nodes, each with the line that it is on."""
+"""Parses YAML into nodes that keep their line numbers, and explains syntax errors."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from blixard.model.saved_text import DASHES, INVISIBLE, SPACES, lookalike
 
 N = TypeVar("N", bound=yaml.Node | None)
 
-_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # the one in C is thirty times faster
+_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # the C loader is thirty times faster
 _DEEP = "too many levels"
-# In an indent, for an item's dash, or after that or a key's colon.
+# Lookalike characters in an indent, in place of an item's dash, or after a dash or a key's colon.
 _ODD = re.compile(rf" *(?:(?:- +)?[\w-]+:|-)?([{SPACES}{INVISIBLE}]|[{DASHES}](?= ))")
 _PLAIN = {
     "found character that cannot start any token": "a character that can begin nothing in YAML",
@@ -31,14 +31,14 @@ _OPEN = {
 
 
 class NoYaml(Exception):
-    """Why a text is no YAML; it quotes nothing of it, since that may be secret."""
+    """A YAML syntax error. The message never quotes the text, which may be secret."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(f"line {line}: {problem}")
 
 
 def root(text: str) -> yaml.Node | None:
-    """The node of a document; None for an empty one. :raises NoYaml: naming the line."""
+    """Return a document's root node; None if it is empty. :raises NoYaml: naming the line."""
     try:
         node: yaml.Node | None = yaml.compose(text, Loader=_Loader)
     except yaml.MarkedYAMLError as error:
@@ -53,37 +53,37 @@ def root(text: str) -> yaml.Node | None:
 
 
 def entries(node: yaml.Node | None) -> Iterator[tuple[yaml.Node, yaml.Node]]:
-    """Keys and values of a mapping that have a text as their key; none of another node."""
+    """Yield the entries of a mapping that have scalar keys; nothing for any other node."""
     for key, value in node.value if isinstance(node, yaml.MappingNode) else ():
         if isinstance(key, yaml.ScalarNode):
             yield key, value
 
 
 def value(node: yaml.Node | None, name: str) -> yaml.Node | None:
-    """What a mapping has under a key: the last one, as YAML's readers do."""
+    """Return a mapping's value for a key. The last duplicate wins, as in YAML parsers."""
     found = None
-    for key, each in entries(node):
-        found = each if key.value == name else found
+    for key, child in entries(node):
+        found = child if key.value == name else found
     return found
 
 
 def items(node: yaml.Node | None) -> list[yaml.Node]:
-    """The items of a sequence; none of another node."""
+    """Return the items of a sequence; an empty list for any other node."""
     return list(node.value) if isinstance(node, yaml.SequenceNode) else []
 
 
 def distinct(nodes: Iterable[N]) -> Iterator[N]:
-    """Each node once. Aliases repeat a node, which would multiply the work of nested loops."""
+    """Yield each node once. Aliases repeat nodes, which would multiply nested loops' work."""
     return iter({id(node): node for node in nodes}.values())
 
 
 def line(node: yaml.Node) -> int:
-    """The line that a node begins on, from 1."""
+    """Return the 1-based line on which a node begins."""
     return int(node.start_mark.line) + 1
 
 
 def _check_values(top: yaml.Node | None) -> None:
-    """:raises NoYaml: for what has the form of YAML and still becomes no value."""
+    """Raise NoYaml for well-formed YAML that cannot be loaded: custom tags and complex keys."""
     left, seen = [top], set[int]()
     while left:
         node = left.pop()
@@ -93,10 +93,10 @@ def _check_values(top: yaml.Node | None) -> None:
         if node.tag.startswith("!"):
             raise NoYaml(line(node), "a word with a ! before it, which only other programs know")
         if isinstance(node, yaml.MappingNode):
-            for key, each in node.value:
+            for key, child in node.value:
                 if not isinstance(key, yaml.ScalarNode):
                     raise NoYaml(line(key), "a bracket that a quote is missing around")
-                left += (key, each)
+                left += (key, child)
         elif isinstance(node, yaml.SequenceNode):
             left += node.value
 
@@ -108,7 +108,7 @@ def _explained(text: str, error: yaml.MarkedYAMLError) -> NoYaml:
     written = lines[min(at, len(lines) - 1)]
     if "\t" in written[: len(written) - len(written.lstrip())]:
         return NoYaml(at + 1, "a tab in its indent: YAML wants spaces there")
-    # YAML stumbles over what follows from those, often lines later.
+    # A lookalike character often causes a parser error only several lines later.
     for number, earlier in enumerate(lines[: at + 1], 1):
         if odd := _ODD.match(earlier):
             return NoYaml(number, f"it has {lookalike(odd[1])}")
@@ -122,7 +122,7 @@ def _explained(text: str, error: yaml.MarkedYAMLError) -> NoYaml:
 
 
 def _offset(text: str, error: yaml.reader.ReaderError) -> int:
-    """Where the character is: the reader in C counts bytes."""
+    """Return the character offset of a reader error; the C reader reports a byte offset."""
     if _Loader is yaml.SafeLoader:
         return int(error.position)
     return len(text.encode()[: error.position].decode(errors="ignore"))

@@ -1,8 +1,8 @@
-"""User-data that can only fail at the guest's first boot, found before that.
+"""Finds mistakes in user-data that would otherwise appear only at the guest's first boot.
 
-cloud-init tells by the first line what a text is, and ignores what it does not know. Other
-programs read user-data too (Ignition, Talos, cloudbase-init ...), so that only what was surely
-meant for cloud-init is judged. Source: https://docs.cloud-init.io/en/latest/explanation/format.html
+cloud-init detects the format from the first line and ignores unknown formats. Other programs read
+user-data too (Ignition, Talos, cloudbase-init ...), so only text that is clearly meant for
+cloud-init is checked. Source: https://docs.cloud-init.io/en/latest/explanation/format.html
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from blixard.cloud_init.first_boot import ARCHIVE, HEADER, PART_NAME, is_mime, k
 from blixard.cloud_init.outline import NoYaml, distinct, entries, items, line, root, value
 from blixard.model.saved_text import with_line_feeds
 
-# `# cloud-config`, `#cloud_config`, one with another dash, or the right one further down.
+# A mistyped header (`# cloud-config`, `#cloud_config`, another dash), or a header below line 1.
 _MEANT = re.compile(
     r"^[^\w#\n]*#+[^\w#\n]*cloud[^\w\n]?_?config[^\S\n]*$", re.IGNORECASE | re.MULTILINE
 )
@@ -30,7 +30,7 @@ _OWN = (
     *("resize_rootfs", "runcmd", "snap", "ssh_authorized_keys", "ssh_import_id", "ssh_keys"),
     *("ssh_pwauth", "swap", "timezone", "users", "write_files", "yum_repos"),
 )
-"""Keys of cloud-config that no other format for user-data has at its top."""
+"""Top-level keys of cloud-config that no other user-data format has."""
 _KEYS = re.compile(rf"^({'|'.join(_OWN)})[ \t]*:", re.MULTILINE)
 _AT_TOP = (*_OWN, "fqdn", "groups", "hostname", "keyboard", "locale", "manage_etc_hosts", "user")
 _OF_ITEMS = {
@@ -50,7 +50,7 @@ _MIME_BOUNDARIES_MAX = 256
 
 
 def problems(text: str) -> tuple[str, ...]:
-    """What is wrong with user-data, each with its line; nothing of the text is quoted."""
+    """Return the problems in user-data, with line numbers. Messages never quote values."""
     return misread.first_few(_of_parts(text) if is_mime(text) else _of_one(text))
 
 
@@ -68,26 +68,29 @@ def _of_one(text: str) -> tuple[str, ...]:
 
 
 def _of_parts(text: str) -> Iterator[str]:
-    """The problems of those parts that cloud-init tells by their first line."""
+    """Yield the problems of the MIME parts whose format cloud-init detects by the first line."""
     if _is_costly_mime(with_line_feeds(text)):
         return
     try:
-        parts = [one for one in message_from_string(text).walk() if not one.is_multipart()]
+        parts = [part for part in message_from_string(text).walk() if not part.is_multipart()]
     except RecursionError:
         return
-    joined = len(parts) == 2 and parts[1].get_filename() == PART_NAME  # one text, to its user
+    # The user wrote only one part.
+    joined = len(parts) == 2 and parts[1].get_filename() == PART_NAME
     texts = {}
     for number, part in enumerate(parts[:_PARTS_MAX], 1):
         data = part.get_payload(decode=True)
         texts[number] = own = data.decode(errors="replace") if isinstance(data, bytes) else ""
         if part.get_content_type() == "text/plain" or kind_of(own) == HEADER:
-            yield from (one if joined else f"part {number}, {one}" for one in _of_one(own))
+            yield from (
+                problem if joined else f"part {number}, {problem}" for problem in _of_one(own)
+            )
     if joined and kind_of(texts[1]) == HEADER:
         yield from _overruled(texts[1], texts[2])
 
 
 def _is_costly_mime(text: str) -> bool:
-    """The email package takes quadratic time for long headers, deep nesting and many parts."""
+    """Return whether parsing is too slow: long headers, nesting and many parts are quadratic."""
     headers = [header.lower() for header in _MIME_HEADER.findall(text)]
     containers = sum("multipart" in header or "message" in header for header in headers)
     return (
@@ -98,7 +101,7 @@ def _is_costly_mime(text: str) -> bool:
 
 
 def _overruled(own: str, options: str) -> Iterator[str]:
-    """What of the user's own cloud-config leaves a key or password of the options without use."""
+    """Report settings in the user's cloud-config that defeat the generated keys or password."""
     try:
         top, wanted = root(with_line_feeds(own)), root(options)
     except NoYaml:
@@ -111,7 +114,7 @@ def _overruled(own: str, options: str) -> Iterator[str]:
     if not isinstance(users, yaml.SequenceNode) or value(top, "user"):
         return
     for_default = value(wanted, "password") or value(wanted, "ssh_authorized_keys")
-    if for_default and not any(one.value == "default" for one in items(users)):
+    if for_default and not any(user.value == "default" for user in items(users)):
         yield (
             f"line {line(users)}: keys and password of the options are for the image's default "
             "user, who is not made: add '- default' to users"
