@@ -15,8 +15,8 @@ from blixard.security.pki import NodeCredentials
 
 def peer_of(cluster_id: str, member: MemberRecord) -> Peer:
     """Return the identity expected at the other end of a data channel."""
-    who = NodeIdentity(cluster_id=cluster_id, name=member.name, number=member.id)
-    return Peer(name=who.name, uri=who.uri, host=who.host)
+    identity = NodeIdentity(cluster_id=cluster_id, name=member.name, number=member.id)
+    return Peer(name=identity.name, uri=identity.uri, host=identity.host)
 
 
 def credentials_of(held: NodeCredentials) -> Credentials:

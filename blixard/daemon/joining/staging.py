@@ -53,16 +53,16 @@ def stage(
     :raises BlixardError: INTERNAL if the reply does not match the request; else as `create_joiner`.
     :raises OSError: if files cannot be written.
     """
-    who = NodeIdentity(cluster_id=reply.cluster_id, name=made.request.name, number=reply.id)
+    identity = NodeIdentity(cluster_id=reply.cluster_id, name=made.request.name, number=reply.id)
     staged = data / attempt.DIRECTORY / _STAGED
     if staged.exists():
         shutil.rmtree(staged)
     staged.mkdir(mode=0o700)
-    keyfiles.create_directory(staged / "pki", _keys(made, reply, who))
+    keyfiles.create_directory(staged / "pki", _keys(made, reply, identity))
     (staged / _AUDIT).mkdir(mode=0o700)
     log = Identity(
-        cluster_id=who.cluster_id,
-        node_id=who.number,
+        cluster_id=identity.cluster_id,
+        node_id=identity.number,
         incarnation=reply.incarnation,
         agent=reply.agent,
     )
@@ -73,7 +73,7 @@ def stage(
         create_joiner(staged / "raft", log, known)
     keyfiles.write(staged / MEMBERS, msgspec.json.encode(reply.members))
     keyfiles.write(staged / _FROM, left.encode())
-    return who
+    return identity
 
 
 def stage_alone(data: Path, *, left: str) -> None:
