@@ -144,8 +144,8 @@ def _best(
                 gains.append(_Gain(drops_replica, after, target, vm.disk_bytes, vm.uuid))
     for gain in sorted(gains):
         vm = state.vms[gain.uuid]
-        wished = wishes(state, vm)
-        if wished.get(gain.target.name, 0) > wished.get(fullest.name, 0):
+        soft_rules = wishes(state, vm)
+        if soft_rules.get(gain.target.name, 0) > soft_rules.get(fullest.name, 0):
             continue
         if not any(objections(state, vm, gain.target.name, MigrationWay.LIVE)):
             return vm, gain.target
