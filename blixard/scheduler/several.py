@@ -99,7 +99,9 @@ def moved(
         target=target,
         force=terms.force,
         barred=barred,
-        part_of=PLAN if target else "",  # VMs with affinity follow each other to one node
+        # With a fixed target, affinity to the plan's other VMs must not hold this VM back: VMs
+        # that belong together leave one at a time.
+        part_of=PLAN if target else "",
     )
     migration = plan_move(state, move).operation
     if migration.way is MigrationWay.LIVE and measured.why_not_live:
