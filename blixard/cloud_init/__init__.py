@@ -7,8 +7,8 @@ guest's first boot. Start with `blixard.cloud_init.user_data` (checks) and
 Creating a VM with an SSH key and a password proceeds as follows:
 
 1. In the client, `blixard.cloud_init.public_keys.read` parses the key, and
-`blixard.cloud_init.passwords.hashed` hashes the password.
+   `blixard.cloud_init.passwords.hashed` hashes the password.
 2. `blixard.cloud_init.first_boot.user_data` combines both with the user's own user-data.
 3. In the daemon, `blixard.cloud_init.user_data.problems` and `blixard.cloud_init.network.problems`
-produce warnings with line numbers.
+   produce warnings with line numbers.
 """

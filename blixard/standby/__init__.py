@@ -7,9 +7,9 @@ Replicating one checkpoint proceeds as follows:
 
 1. The replica node (`blixard.standby.receiving`) reports the checkpoint that it has.
 2. The VM's node (`blixard.standby.sending`) takes a checkpoint and sends the changed blocks in
-pieces.
+   pieces.
 3. The replica node verifies each piece. Changes to an existing disk go to a delta file, so an
-interrupted transfer leaves the previous complete replica intact (`blixard.standby.copy`).
+   interrupted transfer leaves the previous complete replica intact (`blixard.standby.copy`).
 4. When all pieces are durable, the index is replaced atomically. Deltas are merged later.
 
 In a failover, `blixard.standby.store.StandbyStore.hand_over` makes a replica the VM's own disks.
