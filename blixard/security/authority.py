@@ -1,7 +1,8 @@
-"""The cluster's CA as one node has it: voters with its key, other members without.
+"""Creates and loads a node's copy of the cluster CA. Only voters have the CA key. Blocking.
 
-Blocking. A missing or damaged CA is an error, never a reason for a new one: clients and nodes have
-pinned it. A node without the key has a file that says so, to tell it from one that lost its own.
+A missing or damaged CA is an error and is never replaced automatically, because clients and nodes
+have pinned the CA. A node without the key has a marker file, which distinguishes it from a node
+that has lost the key.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _ELSEWHERE = b"The key of this cluster's CA is with its voters, and this node wa
 
 
 class Authority(msgspec.Struct, frozen=True, kw_only=True):
-    """The CA's certificate, and its key where this node has it. ``repr`` leaves the key out."""
+    """The CA certificate and, if this node has it, the CA key. ``repr`` omits the key."""
 
     certificate: x509.Certificate
     key: PrivateKey | None
@@ -49,10 +50,10 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
     def certify(
         self, requested: Requested, identity: NodeIdentity, *, now: datetime
     ) -> x509.Certificate:
-        """The certificate that a node asks for.
+        """Issue the certificate that a node has requested.
 
-        :raises BlixardError: PERMISSION_DENIED where it is for another node's name, UNAVAILABLE
-            where this node does not have the key.
+        :raises BlixardError: PERMISSION_DENIED if the request is for another node's name;
+            UNAVAILABLE if this node does not have the CA key.
         """
         if requested.name != identity.name:
             raise BlixardError(
@@ -72,7 +73,9 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def signing_key(self) -> PrivateKey:
-        """The CA's key. :raises BlixardError: UNAVAILABLE where this node does not have it."""
+        """The CA key.
+        :raises BlixardError: UNAVAILABLE if this node does not have the key.
+        """
         if self.key is None:
             raise BlixardError(
                 Code.UNAVAILABLE, "this node does not have the key of the cluster's CA: ask a voter"
@@ -81,22 +84,25 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def create(directory: Path, *, cluster_id: str, now: datetime) -> None:
-    """Make a directory with the CA of a new cluster. :raises OSError: as create_directory."""
+    """Create a directory with the CA of a new cluster.
+
+    :raises OSError: as `blixard.security.keyfiles.create_directory`.
+    """
     key = new_key()
     ca = new_ca(key, cluster_id=cluster_id, now=now)
     keyfiles.create_directory(directory, files(certificate_pem(ca), key_pem(key)))
 
 
 def files(certificate: bytes, key: bytes | None) -> dict[str, bytes]:
-    """What a node's directory has of the CA, by name; `key` is None where it is no voter."""
+    """Return the contents of a node's CA files by file name. `key` is None for a non-voter."""
     return {CERTIFICATE: certificate} | ({KEY: key} if key else {KEY_ELSEWHERE: _ELSEWHERE})
 
 
 def add_key(directory: Path, key: bytes, certificate: x509.Certificate) -> None:
-    """Keep the key (PEM) of a CA here too: the node has become a voter.
+    """Store the CA key (PEM) on a node that has become a voter.
 
-    :raises BlixardError: INTERNAL where it is another one's.
-    :raises OSError: where it cannot be written.
+    :raises BlixardError: INTERNAL if the key does not match `certificate`.
+    :raises OSError: if the key cannot be written.
     """
     loaded = load_pem_private_key(key, password=None)
     if not isinstance(loaded, PrivateKey) or not same_key(certificate, loaded):
@@ -106,11 +112,11 @@ def add_key(directory: Path, key: bytes, certificate: x509.Certificate) -> None:
 
 
 def load(directory: Path, *, cluster_id: str, now: datetime) -> Authority:
-    """The CA in a node's directory.
+    """Load the CA from a node's directory.
 
-    :raises BlixardError: FAILED_PRECONDITION when it is incomplete, damaged, readable by others,
-        another cluster's or out of its life.
-    :raises OSError: when files cannot be read.
+    :raises BlixardError: FAILED_PRECONDITION if the CA is incomplete, damaged, readable by other
+        users, from another cluster, or outside its validity period.
+    :raises OSError: if files cannot be read.
     """
     try:
         ca = x509.load_pem_x509_certificate((directory / CERTIFICATE).read_bytes())
@@ -133,7 +139,7 @@ def load(directory: Path, *, cluster_id: str, now: datetime) -> Authority:
 
 
 def broken(directory: Path, what: str) -> BlixardError:
-    """The error for a directory that has no whole CA."""
+    """Return the error for a directory whose CA is incomplete or damaged."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"{directory}: {what}; restore the directory from a backup, or move it away for a new CA "

@@ -1,8 +1,8 @@
-"""Certificates by which people and programs call: an API token whose secret is a private key.
+"""Reads client certificates. A client certificate is an API token whose secret is a private key.
 
-The certificate names the token, ``blixard://CLUSTER/caller/token/ID``, and the token's record keeps
-the SHA-256 of the public key in the place of a secret's. So what the token may do, until when, and
-whether it is revoked are the record's to say.
+The certificate names the token as ``blixard://CLUSTER/caller/token/ID``. The token's record stores
+the SHA-256 of the public key instead of the hash of a secret. The record therefore determines the
+certificate's permissions, expiry and revocation.
 """
 
 from __future__ import annotations
@@ -29,25 +29,26 @@ class PresentedCertificate(msgspec.Struct, frozen=True, kw_only=True):
     key_sha256: str
 
     def matches(self, stored: str) -> bool:
-        """Whether a record was made for this key."""
+        """Return whether `stored`, the hash in a token's record, is the hash of this key."""
         return hmac.compare_digest(stored, self.key_sha256)
 
 
 def caller_uri(cluster_id: str, token_id: str) -> str:
-    """What a certificate for a token says."""
+    """Return the URI that identifies a token in a client certificate."""
     return f"{cluster_uri(cluster_id)}/caller/token/{token_id}"
 
 
 def key_sha256(key: PublicKey) -> str:
-    """What a token's record keeps of a key."""
+    """Return the hash of a public key as a token's record stores it."""
     form = serialization.PublicFormat.SubjectPublicKeyInfo
     return hashlib.sha256(key.public_bytes(serialization.Encoding.DER, form)).hexdigest()
 
 
 def read(der: bytes) -> PresentedCertificate:
-    """Whose certificate it is. That the cluster's CA signed it, TLS has made sure of.
+    """Extract the token ID and key hash. TLS has already verified the CA's signature.
 
-    :raises BlixardError: UNAUTHENTICATED for one that is no caller's: a member's, for example.
+    :raises BlixardError: UNAUTHENTICATED if this is not a client certificate, for example a node's
+        certificate.
     """
     try:
         certificate = x509.load_der_x509_certificate(der)

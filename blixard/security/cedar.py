@@ -1,6 +1,6 @@
-"""Policies in Cedar: the default set, the operator's own, and decisions by both together.
+"""Validates and evaluates Cedar policies: the default set together with the operator's policies.
 
-cedarpy is loaded when the first policy is looked at: most clusters have none, and it takes a while.
+cedarpy is imported on first use, because the import is slow and most clusters have no policies.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from blixard.security.policy import (
 from blixard.security.principal import Principal
 
 DECISIONS_MAX = 8192
-"""So many decisions are remembered."""
+"""Size of the cache of authorization decisions."""
 
 _FAILED = re.compile(r"policy `own/([^/`]+)/")
 WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
@@ -42,16 +42,16 @@ _TYPES = {"vm": "Vm", "image": "Image", "volume": "Volume", "cluster": "Cluster"
 
 
 def _actions(permissions: Iterable[Permission]) -> str:
-    return ", ".join(f'Action::"{one.value}"' for one in sorted(permissions))
+    return ", ".join(f'Action::"{permission.value}"' for permission in sorted(permissions))
 
 
 def _default_set() -> dict[str, str]:
-    """The roles and the scope of tenants, as Cedar says what the tables of ``policy`` say."""
+    """Return the role and tenant rules of `blixard.security.policy` as Cedar policies."""
     texts = {}
     for role in Role:
-        may = _actions(one for one in BY_ROLE if allowed(role, one))
+        actions = _actions(permission for permission in BY_ROLE if allowed(role, permission))
         texts[role.value] = (
-            f"permit (principal, action in [{may}], resource)\n"
+            f"permit (principal, action in [{actions}], resource)\n"
             f'when {{ principal.role == "{role.value}" }};\n'
         )
     texts["tenants"] = (
@@ -72,9 +72,9 @@ DEFAULT_SET = _default_set()
 
 
 def schema(methods: Mapping[str, str], *, level: int = FEATURE_LEVEL) -> str:
-    """What policies can speak of where members know a command level.
+    """Return the Cedar schema that nodes at feature level `level` support.
 
-    :param methods: the permission that each method asks for, by the method's key.
+    :param methods: the permission that each method requires, by method key.
     """
     older = level < POLICY_WORDS_LEVEL
     of_thing = "name: String, tenant: String"
@@ -86,9 +86,9 @@ def schema(methods: Mapping[str, str], *, level: int = FEATURE_LEVEL) -> str:
     lines = [
         f"entity Caller = {{ {of_caller} }};",
         *(f"entity {name} = {{ {of_thing} }};" for name in _TYPES.values()),
-        *(f'action "{one.value}" {applies};' for one in BY_ROLE),
+        *(f'action "{permission.value}" {applies};' for permission in BY_ROLE),
     ]
-    groups = {one.value for one in BY_ROLE}
+    groups = {permission.value for permission in BY_ROLE}
     lines += [
         f'action "{key}" in ["{permission}"] {applies};'
         for key, permission in methods.items()
@@ -98,32 +98,34 @@ def schema(methods: Mapping[str, str], *, level: int = FEATURE_LEVEL) -> str:
 
 
 def check(text: str, methods: Mapping[str, str], field: str = "text") -> int:
-    """How many policies a text has. Blocking.
+    """Validate a policy text and return the number of policies in it. Blocking.
 
     :param methods: as for `schema`.
-    :raises BlixardError: INVALID_ARGUMENT, in Cedar's words, where it cannot be one's policies.
+    :raises BlixardError: INVALID_ARGUMENT, with Cedar's message, if the text is not valid.
     """
     import cedarpy  # noqa: PLC0415 - see the module
 
     try:
         found = _parsed(text)
     except ValueError as error:
-        said = PolicyText(text).unreadable(str(error), _said_of)
-        raise invalid(field, f"this is not a policy in Cedar: {said}") from error
+        problem = PolicyText(text).unreadable(str(error), _said_of)
+        raise invalid(field, f"this is not a policy in Cedar: {problem}") from error
     if not found:
         raise invalid(field, "missing: at least one policy, as in forbid (...) when {...};")
     result = cedarpy.validate_policies(text, schema(methods))
     if not result.validation_passed:
-        found = PolicyText(text).senseless((one.policy_id, one.error) for one in result.errors)
+        found = PolicyText(text).senseless(
+            (issue.policy_id, issue.error) for issue in result.errors
+        )
         problems = "; ".join(found[:5])
         raise invalid(field, f"the policy speaks of what there is not: {problems}")
     return len(found)
 
 
 def level_of(text: str, methods: Mapping[str, str]) -> int:
-    """The command level that members have to know for good policies. Blocking.
+    """Return the feature level that all nodes need for a valid policy text. Blocking.
 
-    One that does not know the words takes them for a failure, and forbids everything.
+    A node that does not know an attribute treats the policy as failed and denies every call.
     """
     import cedarpy  # noqa: PLC0415 - see the module
 
@@ -134,7 +136,10 @@ def level_of(text: str, methods: Mapping[str, str]) -> int:
 
 
 def warnings(text: str, callers: Collection[str]) -> tuple[str, ...]:
-    """What of good policies never matches anything. Blocking. See `cedar_advice.warnings`."""
+    """Return warnings about parts of valid policies that can never match. Blocking.
+
+    See `blixard.security.cedar_advice.warnings`.
+    """
     return cedar_advice.warnings(text, _parsed(text), callers)
 
 
@@ -147,21 +152,20 @@ def _said_of(text: str) -> str:
 
 
 def _parsed(text: str) -> list[Any]:
-    """The policies of a text, each in Cedar's JSON. :raises ValueError: where it is none."""
+    """Parse a text into policies in Cedar's JSON form.
+    :raises ValueError: if it is invalid.
+    """
     import cedarpy  # noqa: PLC0415 - see the module
 
     found = json.loads(cedarpy.policies_to_json_str(text))
     if found["templates"]:
         raise ValueError("templates (?principal, ?resource) cannot be used")
-    policies = found["staticPolicies"]  # policy10 comes before policy2 there
+    policies = found["staticPolicies"]  # ordered as text: policy10 precedes policy2
     return [policies[f"policy{number}"] for number in range(len(policies))]
 
 
 class PolicySet:
-    """The default set and the operator's policies, compiled. Blocking to make.
-
-    :raises BlixardError: FAILED_PRECONDITION for a policy that this version cannot read.
-    """
+    """The default set and the operator's policies, compiled. The constructor blocks."""
 
     def __init__(self, own: Iterable[PolicyRecord]) -> None:
         import cedarpy  # noqa: PLC0415 - see the module
@@ -178,9 +182,9 @@ class PolicySet:
                     f"policy {name} cannot be read by this version, and nobody can be judged: "
                     f"delete it over a node's Unix socket: {error}",
                 ) from error
-            policies |= {f"{kind}/{name}/{place}": one for place, one in enumerate(parsed)}
-        whole = {"staticPolicies": policies, "templates": {}, "templateLinks": []}
-        self._set = cedarpy.PolicySet.from_json_str(json.dumps(whole))
+            policies |= {f"{kind}/{name}/{place}": policy for place, policy in enumerate(parsed)}
+        document = {"staticPolicies": policies, "templates": {}, "templateLinks": []}
+        self._set = cedarpy.PolicySet.from_json_str(json.dumps(document))
         self._judge = cedarpy.is_authorized
         self.decide = lru_cache(maxsize=DECISIONS_MAX)(self._decide)
         self._permitted = [
@@ -190,7 +194,7 @@ class PolicySet:
         ]
 
     def may_permit(self, action: str, permission: str) -> bool:
-        """Whether the action scope of any of the operator's permits covers a method."""
+        """Return whether the action scope of any operator-defined permit covers a method."""
         return any(
             scope["op"] == "All"
             or any(
@@ -208,11 +212,13 @@ class PolicySet:
         resource: Resource,
         hours: int = 0,
     ) -> str | None:
-        """None where the principal may; else the operator's policy that forbids it, or '' where
-        none permits it.
+        """Return None if the call is allowed, or else the reason for the denial.
 
-        :param action: a method's key, or a permission for what is no method.
-        :param hours: the time, in whole hours since 1970 (UTC).
+        The reason is the name of the operator's policy that forbids the call, or '' if no policy
+        permits the call.
+
+        :param action: a method key, or a permission for an action that is not a method.
+        :param hours: the current time in full hours since 1970 (UTC).
         """
         caller = {"type": "Caller", "id": f"{principal.kind}:{principal.name}"}
         thing = {"type": _TYPES[resource.kind], "id": resource.name}
@@ -241,11 +247,11 @@ class PolicySet:
         now = {"hour": hours % 24, "weekday": WEEKDAYS[(hours // 24 + 3) % 7]}
         request = {"principal": caller, "action": done, "resource": thing, "context": now}
         found = self._judge(request, self._set, entities)
-        # A policy that fails is left out of the decision, and it may be the one that forbids.
+        # Cedar ignores a policy that fails to evaluate, but that policy might forbid the call.
         failed = _FAILED.findall(" ".join(found.diagnostics.errors))
         if found.allowed and not found.diagnostics.errors:
             return None
         if found.allowed:
             return min(failed, default="that failed")
-        own = [one.split("/")[1] for one in found.diagnostics.reasons if one.startswith("own/")]
+        own = [key.split("/")[1] for key in found.diagnostics.reasons if key.startswith("own/")]
         return min(own + failed, default="")

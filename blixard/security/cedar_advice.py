@@ -1,4 +1,4 @@
-"""What is good Cedar and never matches anything: nobody's name, a role that is none. Pure."""
+"""Finds valid Cedar that can never match, such as an unknown caller or role. Does no I/O."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from blixard.model.cluster import Role
 from blixard.security.cedar_text import PolicyText
 
 _KINDS = ("token", "certificate")
-"""The callers that policies bind."""
+"""The kinds of caller to which policies apply."""
 _WORDS = {"role": tuple(role.value for role in Role), "kind": _KINDS}
-"""Attributes of a caller that have few values."""
+"""Caller attributes with a fixed set of values."""
 _SHOWN = 5
 
 
 def warnings(text: str, policies: Sequence[Any], callers: Collection[str]) -> tuple[str, ...]:
-    """What of policies never matches, and what there is instead.
+    """Return a warning, with valid alternatives, for each expression that can never match.
 
-    :param policies: each in Cedar's JSON, in the order of the text.
-    :param callers: the names of tokens and certificates.
+    :param policies: the policies in Cedar's JSON form, in the order of the text.
+    :param callers: the names of all tokens and certificates.
     """
     where, found = PolicyText(text), dict[str, None]()
     for number, policy in enumerate(policies):
@@ -31,10 +31,10 @@ def warnings(text: str, policies: Sequence[Any], callers: Collection[str]) -> tu
 
 
 def _of(node: Any, callers: Collection[str]) -> Iterator[tuple[str, str]]:
-    """Words of a policy, and why they never match."""
+    """Yield each policy fragment under `node` that can never match, with the reason."""
     if isinstance(node, list):
-        for one in node:
-            yield from _of(one, callers)
+        for child in node:
+            yield from _of(child, callers)
     if not isinstance(node, dict):
         return
     if isinstance(node.get("id"), str) and "type" in node:
@@ -43,8 +43,8 @@ def _of(node: Any, callers: Collection[str]) -> Iterator[tuple[str, str]]:
         if isinstance(sides := node.get(operator), dict):
             yield from _compared(sides["left"], sides["right"])
             yield from _compared(sides["right"], sides["left"])
-    for one in node.values():
-        yield from _of(one, callers)
+    for child in node.values():
+        yield from _of(child, callers)
 
 
 def _entity(kind: str, name: str, callers: Collection[str]) -> Iterator[tuple[str, str]]:
@@ -68,13 +68,13 @@ def _known(name: str, callers: Collection[str]) -> str:
 
 
 def _compared(attribute: Any, values: Any) -> Iterator[tuple[str, str]]:
-    """An attribute of the caller beside a value, or a set of them, that it never has."""
+    """Yield a warning for each impossible value with which a caller attribute is compared."""
     access = attribute.get(".") if isinstance(attribute, dict) else None
     if not access or access["left"] != {"Var": "principal"} or access["attr"] not in _WORDS:
         return
     known = _WORDS[access["attr"]]
-    for one in values.get("Set", [values]):
-        value = one.get("Value")
+    for element in values.get("Set", [values]):
+        value = element.get("Value")
         if isinstance(value, str) and value not in known:
             words = json.dumps(value, ensure_ascii=False)
             yield words, f"is no {access['attr']}: there is {', '.join(known)}"

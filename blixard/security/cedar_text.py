@@ -1,4 +1,4 @@
-"""Where in a text of policies something stands: Cedar says what is wrong, and not where. Pure."""
+"""Adds line and column numbers to Cedar's error messages, which have none. Does no I/O."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class _Token(NamedTuple):
 
 
 class PolicyText:
-    """The words of a text, by policies. Each ends with a semicolon."""
+    """A tokenized policy text. Each policy ends with a semicolon."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -33,23 +33,27 @@ class PolicyText:
         ]
 
     def place(self, words: str, policy: int | None = None) -> str:
-        """The line and column where words stand first, in one policy or all; else its beginning."""
+        """Return the line and column of the first occurrence of `words`.
+
+        The search covers the given policy, or the complete text. If `words` is not found, the
+        result is the start of the searched range.
+        """
         tokens = self._tokens if policy is None else self._policy(policy)
         wanted = [found["token"] for found in _TOKEN.finditer(words) if found["token"]]
         for at in range(len(tokens)):
-            if wanted and [one.text for one in tokens[at : at + len(wanted)]] == wanted:
+            if wanted and [token.text for token in tokens[at : at + len(wanted)]] == wanted:
                 return self._at(tokens[at].begin)
         return self._at(tokens[0].begin if tokens else 0)
 
     def unreadable(self, error: str, read: Callable[[str], str]) -> str:
-        """What is wrong with a text that cannot be read, and where.
+        """Describe a syntax error, including its position.
 
-        :param error: Cedar's words for the whole text.
-        :param read: what Cedar says of a part of it, '' for nothing.
+        :param error: Cedar's message for the complete text.
+        :param read: returns Cedar's message for a prefix of the text, or '' if the prefix parses.
         """
         if error == UNFINISHED or not self._tokens:
             return f"{self._at(len(self._text.rstrip()))}: {error}"
-        # The first word with which it is wrong, and not only unfinished.
+        # Bisect for the first token that makes the text invalid rather than just incomplete.
         low, high = 0, len(self._tokens) - 1
         while low < high:
             middle = (low + high) // 2
@@ -62,35 +66,35 @@ class PolicyText:
             return f"{self._at(before.end)}: a policy ends with a semicolon, which is missing here"
         named = _named(error)
         if named and named != self._tokens[low].text:
-            policy = sum(one.text == ";" for one in self._tokens[:low])
+            policy = sum(token.text == ";" for token in self._tokens[:low])
             return f"{self.place(named, policy)}: {error}"
         if odd := lookalike(self._tokens[low].text):
             error = f"this is {odd}"
         return f"{self._at(self._tokens[low].begin)}: {error}"
 
     def senseless(self, errors: Iterable[tuple[str, str]]) -> list[str]:
-        """Cedar's errors, which come once for each type of resource: each once, and where.
+        """Return validation errors with positions. Cedar's repeats per resource type are merged.
 
-        :param errors: each with its policy, ``policyN``.
+        :param errors: pairs of policy ID (``policyN``) and message.
         """
         found: dict[str, list[str]] = {}
         explained = set()
         for policy, error in errors:
             number = int(policy.removeprefix("policy") or 0)
-            said = _OF_POLICY.sub("", error)
-            named = _named(said)
+            message = _OF_POLICY.sub("", error)
+            named = _named(message)
             if named:
                 explained.add(number)
             elif number in explained:
-                continue  # it follows from what was said of the same policy
-            found.setdefault(self.place(named, number), []).append(said)
+                continue  # a consequence of an earlier error in the same policy
+            found.setdefault(self.place(named, number), []).append(message)
         return [
-            f"{place}: {said[0] if len(said) == 1 else _OF_TYPE.sub('', said[0])}"
-            for place, said in found.items()
+            f"{place}: {messages[0] if len(messages) == 1 else _OF_TYPE.sub('', messages[0])}"
+            for place, messages in found.items()
         ]
 
     def _policy(self, number: int) -> list[_Token]:
-        ends = [at + 1 for at, one in enumerate(self._tokens) if one.text == ";"]
+        ends = [at + 1 for at, token in enumerate(self._tokens) if token.text == ";"]
         begin = ends[number - 1] if 0 < number <= len(ends) else 0
         return self._tokens[begin : ends[number] if number < len(ends) else None]
 
@@ -99,6 +103,6 @@ class PolicyText:
 
 
 def _named(error: str) -> str:
-    """The words of the text that an error is about; '' where it quotes none."""
+    """Return the policy fragment that an error message quotes, or '' if it quotes none."""
     found = _NAMED.search(error)
     return "" if found is None else found["quoted"] or found["last"]

@@ -1,8 +1,9 @@
-"""Certificate signing requests (PKCS #10): what a host asks the cluster's CA for.
+"""Creates and parses certificate signing requests (PKCS #10) for the cluster CA.
 
-A request proves that its sender has the key. It gives the node's name and the hosts and addresses
-under which clients reach it; the identity in the certificate is the cluster's to give. The node's
-peer id comes with a proof of its own, in an attribute that versions before 0.4.0 pass over.
+A request proves that its sender has the key. It contains the node's name and the host names and
+addresses at which clients reach the node. The cluster, not the sender, assigns the identity in the
+certificate. The node's peer ID has a separate proof, in an attribute that versions before 0.4.0
+ignore.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ NAMES_MAX = 100
 
 
 class Requested(msgspec.Struct, frozen=True, kw_only=True):
-    """What a request asks for: a certificate of `key` for the node `name`, with `names`.
+    """A parsed request for a certificate of `key` for the node `name`, valid for `names`.
 
-    `peer_id` is proved; empty where the sender has none.
+    `peer_id` has been verified. It is empty if the sender has no peer ID.
     """
 
     key: PublicKey
@@ -40,7 +41,9 @@ class Requested(msgspec.Struct, frozen=True, kw_only=True):
 def new_request(
     key: PrivateKey, *, name: str, names: Sequence[str], peer_key: PeerKey | None = None
 ) -> bytes:
-    """A request in PEM. :raises BlixardError: INVALID_ARGUMENT for a bad host name."""
+    """Return a PEM request.
+    :raises BlixardError: INVALID_ARGUMENT for an invalid host name.
+    """
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     builder = x509.CertificateSigningRequestBuilder().subject_name(subject)
     if names:
@@ -54,7 +57,9 @@ def new_request(
 
 
 def read_request(pem: bytes) -> Requested:
-    """Take a request apart. :raises BlixardError: INVALID_ARGUMENT where it is not one of ours."""
+    """Parse and verify a request.
+    :raises BlixardError: INVALID_ARGUMENT if it is invalid.
+    """
     try:
         request = x509.load_pem_x509_csr(pem)
         key, signed = request.public_key(), request.is_signature_valid

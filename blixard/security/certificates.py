@@ -1,4 +1,4 @@
-"""X.509 certificates of a cluster: what is in them. No files here; see ``pki``.
+"""Builds a cluster's X.509 certificates in memory. `blixard.security.pki` handles the files.
 
 Profiles follow RFC 5280; Python's VERIFY_X509_STRICT accepts them.
 """
@@ -24,7 +24,8 @@ CA_LIFE = timedelta(days=3650)
 NODE_LIFE = timedelta(days=365)
 # Peers' clocks may be behind the one that issued the certificate.
 BACKDATE = timedelta(hours=1)
-# A voter issues its own. With a clock that is ahead it would shut itself out of the cluster.
+# A voter issues its own certificate. Without this margin, a voter whose clock is ahead would lock
+# itself out of the cluster.
 NODE_BACKDATE = timedelta(days=30)
 
 _DNS_LABEL = r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?"
@@ -35,12 +36,12 @@ PublicKey = ec.EllipticCurvePublicKey
 
 
 def new_key() -> PrivateKey:
-    """A fresh P-256 key."""
+    """Generate a P-256 key."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def key_pem(key: PrivateKey) -> bytes:
-    """The key as unencrypted PKCS #8 PEM."""
+    """Return the key as unencrypted PKCS #8 PEM."""
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
@@ -49,21 +50,21 @@ def key_pem(key: PrivateKey) -> bytes:
 
 
 def certificate_pem(certificate: x509.Certificate) -> bytes:
-    """The certificate as PEM."""
+    """Return the certificate as PEM."""
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 
 def alternative_names(names: Sequence[str]) -> list[x509.GeneralName]:
-    """DNS names and IP addresses as subject alternative names, sorted and each once.
+    """Return DNS names and IP addresses as sorted, unique subject alternative names.
 
-    :raises BlixardError: INVALID_ARGUMENT for a text that is neither, or a name that only the
-        cluster itself gives to a member.
+    :raises BlixardError: INVALID_ARGUMENT for a value that is neither, or for a name in the domain
+        that is reserved for node identities.
     """
     addresses: set[ipaddress.IPv4Address | ipaddress.IPv6Address] = set()
     hosts: set[str] = set()
     for name in names:
         try:
-            # A scope id means something on one host only, and has no place in a certificate.
+            # A scope ID is meaningful on one host only, so it is left out of the certificate.
             addresses.add(ipaddress.ip_address(name.partition("%")[0]))
         except ValueError:
             host = name.lower().rstrip(".")
@@ -86,7 +87,7 @@ def alternative_names(names: Sequence[str]) -> list[x509.GeneralName]:
 
 
 def new_ca(key: PrivateKey, *, cluster_id: str, now: datetime) -> x509.Certificate:
-    """The cluster's self-signed CA; it may sign nodes' certificates and no further CA."""
+    """Create the cluster's self-signed CA, which can sign leaf certificates but no other CA."""
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Blixard {cluster_id}"[:64])])
     identity = x509.SubjectAlternativeName(
         [x509.UniformResourceIdentifier(cluster_uri(cluster_id))]
@@ -116,9 +117,9 @@ def new_node_certificate(
     now: datetime,
     peer_id: str = "",
 ) -> x509.Certificate:
-    """A node's certificate for TLS servers and clients; it never outlives the CA.
+    """Create a node's TLS server and client certificate, which expires no later than the CA.
 
-    :param peer_id: the node's, proved; empty where it did not say one.
+    :param peer_id: the node's verified peer ID, or empty if the node did not send one.
     """
     return _leaf(
         key,
@@ -142,7 +143,7 @@ def new_caller_certificate(
     now: datetime,
     ends: datetime,
 ) -> x509.Certificate:
-    """A certificate for TLS clients alone; it never outlives the CA."""
+    """Create a certificate for TLS clients only, which expires no later than the CA."""
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
     uses = (ExtendedKeyUsageOID.CLIENT_AUTH,)
     starts = now - BACKDATE
@@ -182,14 +183,14 @@ def _leaf(
 def node_names(
     identity: NodeIdentity, names: Sequence[str], peer_id: str
 ) -> x509.SubjectAlternativeName:
-    """The alternative names of a node's certificate: its hosts and addresses, and who it is."""
+    """Return a node certificate's alternative names: host names, addresses and identity."""
     own = [identity.host, *([host_of(peer_id)] if peer_id else [])]
     uri = x509.UniformResourceIdentifier(identity.uri)
     return x509.SubjectAlternativeName([*alternative_names(names), *map(x509.DNSName, own), uri])
 
 
 def signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
-    """Whether the certificate carries this CA's name and signature."""
+    """Return whether this CA issued and signed the certificate."""
     try:
         certificate.verify_directly_issued_by(ca)
     except (InvalidSignature, ValueError, TypeError):
@@ -198,7 +199,7 @@ def signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
 
 
 def same_key(certificate: x509.Certificate, key: PrivateKey) -> bool:
-    """Whether the certificate is for this key."""
+    """Return whether the certificate is for this key."""
     return certificate.public_key() == key.public_key()
 
 

@@ -1,7 +1,8 @@
-"""Tickets: what a browser shows in place of a token, since it can give a WebSocket no header.
+"""Issues and verifies console tickets, which browsers use instead of a token. Does no I/O.
 
-A ticket stands for a token, for one method and one VM, for half a minute. It is signed with a key
-that all members have, so that it is good at whichever node a proxy chooses. Pure.
+A browser cannot set headers on a WebSocket. A ticket represents a token for one method and one VM,
+for 30 seconds. Tickets are signed with a key that all nodes share, so a ticket is valid on any node
+that a proxy selects.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _SIGNATURE_BYTES = 32
 
 
 class Ticket(msgspec.Struct, frozen=True, array_like=True):
-    """`token` is the id of a token's record, `method` a ``Service/Method``, `name` a VM's."""
+    """A ticket for the token with ID `token`, a ``Service/Method`` and the VM `name`."""
 
     token: str
     method: str
@@ -32,9 +33,9 @@ class Ticket(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Tickets:
-    """Writes tickets, and takes each of them once.
+    """Encodes tickets, and accepts each ticket once on this node.
 
-    :param sign: gives the HMAC-SHA-256 of bytes under a key for tickets alone.
+    :param sign: returns the HMAC-SHA-256 of its argument under a key used only for tickets.
     """
 
     def __init__(self, sign: Callable[[bytes], bytes]) -> None:
@@ -42,14 +43,15 @@ class Tickets:
         self._taken: dict[bytes, int] = {}
 
     def written(self, ticket: Ticket) -> str:
-        """A ticket in the characters that the name of a WebSocket's subprotocol may have."""
+        """Sign a ticket and encode it in characters valid in a WebSocket subprotocol name."""
         data = msgspec.msgpack.encode(ticket)
         return PREFIX + base64.urlsafe_b64encode(self._sign(data) + data).decode().rstrip("=")
 
     def take(self, text: str, method: str, name: str, *, now_ms: int) -> str:
-        """The id of the token that a ticket stands for.
+        """Redeem a ticket and return the ID of the token that it represents.
 
-        :raises BlixardError: UNAUTHENTICATED where it is not good for this call, now.
+        :raises BlixardError: UNAUTHENTICATED if the ticket is forged, expired, already used, or for
+            another call.
         """
         ticket = self._read(text)
         if now_ms >= ticket.until_ms:

@@ -1,10 +1,10 @@
-"""Enrolment tokens: ``blxe_<id>_<secret>_<pin>``. Who has one may have a host join the cluster.
+"""Creates and parses enrolment tokens, which let a host join: ``blxe_<id>_<secret>_<pin>``.
 
-Id and secret are as in API tokens (`tokens`). The pin is the beginning of the SHA-256 of the
-cluster's CA certificate, 128 bits of it: a host that wants to join shows the secret to nobody whose
-certificate does not come from that CA. So whoever sits in between learns nothing.
+The ID and secret are as in API tokens (`blixard.security.tokens`). The pin is the first 128 bits of
+the SHA-256 of the cluster's CA certificate. A joining host sends the secret only to a server whose
+certificate comes from that CA, so a man in the middle learns nothing.
 
-There is no limit on attempts: 256 random bits cannot be guessed.
+Attempts are not limited, because 256 random bits cannot be guessed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _TOKEN = re.compile(r"blxe_([0-9a-f]{12})_([A-Za-z0-9_-]{43})_([0-9a-f]{32,64})"
 
 
 class PresentedEnrolment(msgspec.Struct, frozen=True, kw_only=True):
-    """An enrolment token taken apart. ``repr`` leaves the secret out."""
+    """A parsed enrolment token. ``repr`` omits the secret."""
 
     id: str
     secret: str
@@ -34,12 +34,12 @@ class PresentedEnrolment(msgspec.Struct, frozen=True, kw_only=True):
         return f"PresentedEnrolment(id={self.id!r}, pin={self.pin!r})"
 
     def pins(self, ca_sha256: str) -> bool:
-        """Whether the token is for the cluster whose CA certificate has this SHA-256 (hex)."""
+        """Return whether the token pins the CA certificate with this SHA-256 (hex)."""
         return len(ca_sha256) == 64 and ca_sha256.startswith(self.pin)
 
 
 def mint(random_bytes: Callable[[int], bytes], ca_sha256: str) -> tuple[str, TokenSecretHash]:
-    """A new enrolment token: the text to hand out once, and what to store.
+    """Create an enrolment token. Return the text to show once, and the hash to store.
 
     :param random_bytes: ``secrets.token_bytes``.
     :param ca_sha256: SHA-256 of the cluster's CA certificate (DER), in hex.
@@ -50,7 +50,7 @@ def mint(random_bytes: Callable[[int], bytes], ca_sha256: str) -> tuple[str, Tok
 
 
 def parse(text: str) -> PresentedEnrolment:
-    """Take an enrolment token apart.
+    """Parse an enrolment token.
 
     :raises BlixardError: UNAUTHENTICATED; the message never repeats the text.
     """

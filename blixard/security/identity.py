@@ -1,4 +1,7 @@
-"""From what a wire knows about its caller to a ``Principal``. Pure: look-ups happen outside."""
+"""Authenticates callers: turns the credentials from a transport into a ``Principal``.
+
+The functions do no I/O. Their callers look up the records.
+"""
 
 from __future__ import annotations
 
@@ -17,25 +20,25 @@ from blixard.security.tokens import PresentedToken, matches
 
 
 def from_unix_peer(uid: int | None, user_name: str = "") -> Principal:
-    """The caller on a Unix socket, by the uid that the kernel reports (SO_PEERCRED, unix(7)).
+    """Return the principal for a Unix socket peer, by its uid (SO_PEERCRED, unix(7)).
 
-    Whoever may open the socket is an administrator: its directory and its mode let in root and
-    the members of one group, and that membership is the grant.
+    Every user who can open the socket is an administrator. The socket's directory and mode admit
+    only root and one group, so membership in that group grants the role.
 
-    :param uid: None where the wire cannot see it.
-    :param user_name: the user's name where the wire looked it up; else the uid stands in.
+    :param uid: None if the transport cannot determine the uid.
+    :param user_name: the user name, if the transport looked it up. Otherwise the uid is used.
     """
     name = user_name or ("unknown" if uid is None else f"uid:{uid}")
     return Principal(kind="unix", name=name, role=Role.ADMIN)
 
 
 def from_token(presented: PresentedToken, record: TokenRecord | None, *, now_ms: int) -> Principal:
-    """The caller that presented a token.
+    """Authenticate a caller by API token.
 
-    :param record: the record with the token's id, None when there is none.
+    :param record: the record with the token's ID, or None if there is none.
     :param now_ms: Unix time in milliseconds.
-    :raises BlixardError: UNAUTHENTICATED for an unknown, revoked or expired token. Only who has
-        the secret learns which of the last two it is.
+    :raises BlixardError: UNAUTHENTICATED for an unknown, revoked or expired token. Only a caller
+        with the correct secret learns that the token is revoked or expired.
     """
     if record is None or not matches(record.secret_sha256, presented.secret):
         raise BlixardError(Code.UNAUTHENTICATED, "the token is unknown here")
@@ -45,7 +48,7 @@ def from_token(presented: PresentedToken, record: TokenRecord | None, *, now_ms:
 def from_certificate(
     presented: PresentedCertificate, record: TokenRecord | None, *, now_ms: int
 ) -> Principal:
-    """The caller that showed a certificate of the cluster's CA, by the token that it stands for.
+    """Authenticate a caller by a client certificate, using the token that it represents.
 
     :param record: as in `from_token`.
     :raises BlixardError: as `from_token`.
@@ -56,7 +59,7 @@ def from_certificate(
 
 
 def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
-    """The caller that showed a good ticket, by the token that it stands for. As `from_token`."""
+    """Return the principal for a verified console ticket. Raises as `from_token` does."""
     if record is None:
         raise BlixardError(Code.UNAUTHENTICATED, "the ticket's token is unknown here")
     return _of_record("token", record, now_ms)
@@ -78,7 +81,7 @@ def _of_record(
 
 
 def check_good(kind: str, record: TokenRecord, now_ms: int) -> None:
-    """:raises BlixardError: UNAUTHENTICATED where the token is revoked or has expired."""
+    """Raise UNAUTHENTICATED (a `BlixardError`) if the token is revoked or has expired."""
     if record.revoked:
         raise BlixardError(Code.UNAUTHENTICATED, f"{kind} {record.name} has been revoked")
     if record.expires_at_ms and now_ms >= record.expires_at_ms:
@@ -88,11 +91,13 @@ def check_good(kind: str, record: TokenRecord, now_ms: int) -> None:
 def from_enrolment(
     presented: PresentedEnrolment, record: EnrolmentRecord | None, *, ca_sha256: str
 ) -> Principal:
-    """The host that presented an enrolment token. Whether the token is still good is for the state
-    to say, which knows a repeated request: that one used it up itself.
+    """Authenticate a joining host by enrolment token.
 
-    :param record: the record with the token's id, None when there is none.
-    :raises BlixardError: UNAUTHENTICATED for one that is not this cluster's.
+    The state machine checks whether the token is still usable, because only the state machine can
+    recognize a retry of the request that consumed the token.
+
+    :param record: the record with the token's ID, or None if there is none.
+    :raises BlixardError: UNAUTHENTICATED if the token does not belong to this cluster.
     """
     if not presented.pins(ca_sha256):
         raise BlixardError(Code.UNAUTHENTICATED, "the enrolment token is another cluster's")
@@ -102,10 +107,10 @@ def from_enrolment(
 
 
 def from_member(name: str) -> Principal:
-    """Another member, for what it does of its own accord."""
+    """Return the principal for another node that acts on its own behalf."""
     return Principal(kind="node", name=name, role=Role.ADMIN)
 
 
 def local(name: str = "blixardd") -> Principal:
-    """The daemon itself, for what it does of its own accord."""
+    """Return the principal for this daemon when it acts on its own behalf."""
     return Principal(kind="local", name=name, role=Role.ADMIN)

@@ -1,7 +1,8 @@
-"""What a member of the cluster gives another one: a certificate, and the secrets that it needs.
+"""Issues certificates, and passes the cluster's secrets to other nodes.
 
-Secrets are read from the node's files when they are asked for, wrapped to the other side's key, and
-kept nowhere else. Both sides are here, so that they agree on the form.
+Secrets are read from the node's files on each request, encrypted to the recipient's key, and not
+kept anywhere else. The sending and receiving code share this module so that they agree on the
+format.
 """
 
 from __future__ import annotations
@@ -29,8 +30,10 @@ from blixard.security.wrapping import unwrap, wrap
 
 
 class Secrets(msgspec.Struct, frozen=True, kw_only=True):
-    """The cluster's secrets. `state_key`: content of the file whose key opens secrets in the state.
-    `ca_key`: the CA's key, PEM, for voters; empty for others. ``repr`` leaves both out.
+    """The cluster's secrets. ``repr`` omits both keys.
+
+    `state_key` is the content of the key file that decrypts secrets in the state. `ca_key` is the
+    CA key (PEM) for a voter, and empty for other nodes.
     """
 
     state_key: bytes
@@ -41,7 +44,7 @@ class Secrets(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Issued(msgspec.Struct, frozen=True, kw_only=True):
-    """`certificate` and `ca_certificate` are PEM; `secrets` opens with the key asked for alone."""
+    """Certificates in PEM, and `secrets` encrypted to the key in the certificate request."""
 
     certificate: bytes
     ca_certificate: bytes
@@ -49,9 +52,9 @@ class Issued(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Issuer:
-    """Issues what members need, from the files of one node.
+    """Issues certificates and secrets from this node's key files.
 
-    :param directory: holds the CA and the key of the state's secrets.
+    :param directory: holds the CA and the key that encrypts secrets in the state.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -60,11 +63,11 @@ class Issuer:
     def issue(
         self, requested: Requested, identity: NodeIdentity, *, voter: bool, now: datetime
     ) -> Issued:
-        """A member's certificate and secrets. Blocking.
+        """Issue a node's certificate and secrets. Blocking.
 
-        :param voter: whether it is to have the CA's key too.
-        :raises BlixardError: as `Authority.certify`; FAILED_PRECONDITION or UNAVAILABLE where the
-            files are broken or cannot be read.
+        :param voter: whether the node also receives the CA key.
+        :raises BlixardError: as `Authority.certify`; FAILED_PRECONDITION if the files are damaged;
+            UNAVAILABLE if they cannot be read.
         """
         ca = self._load(identity.cluster_id, now)
         certificate = ca.certify(requested, identity, now=now)
@@ -80,7 +83,7 @@ class Issuer:
     def issue_to_caller(
         self, requested: Requested, token: TokenRecord, *, cluster_id: str, now: datetime
     ) -> bytes:
-        """The certificate (PEM) of a token whose secret is the requested key. Blocking.
+        """Issue the client certificate (PEM) for a token bound to the requested key. Blocking.
 
         :raises BlixardError: as `issue`.
         """
@@ -100,7 +103,9 @@ class Issuer:
         return certificate_pem(certificate)
 
     def check(self, cluster_id: str, now: datetime) -> None:
-        """Return where this node could issue a certificate. :raises BlixardError: as `issue`."""
+        """Check that this node can issue certificates.
+        :raises BlixardError: as `issue`.
+        """
         _ = self._load(cluster_id, now).signing_key
 
     def _load(self, cluster_id: str, now: datetime) -> Authority:
@@ -117,7 +122,9 @@ class Issuer:
 
 
 def open_secrets(box: bytes, key: PrivateKey, identity: NodeIdentity) -> Secrets:
-    """What `Issuer.issue` wrapped. :raises BlixardError: as `unwrap`."""
+    """Decrypt the secrets from `Issuer.issue`.
+    :raises BlixardError: as `unwrap`.
+    """
     return msgspec.msgpack.decode(unwrap(box, key, identity.uri), type=Secrets)
 
 

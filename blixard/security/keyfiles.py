@@ -1,7 +1,7 @@
-"""Files with keys: written whole and durable or not at all, and refused when others can read them.
+"""Writes key files atomically and durably, and rejects key files that other users can read.
 
-A file or directory comes into being under a temporary name, is synced, and is renamed; a process
-killed in between leaves only a temporary name, which ``sweep`` removes at the next start.
+A file or directory is created under a temporary name, synced and renamed. A process that is killed
+in between leaves only the temporary name, which ``sweep`` removes at the next start.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _PRIVATE = 0o600
 
 
 def sweep(directory: Path) -> None:
-    """Remove what killed writers left in a directory. The caller is the only writer there."""
+    """Remove temporary files left by killed writers. The caller must be the only writer."""
     for entry in directory.iterdir():
         if entry.name.startswith(_TEMPORARY):
             if entry.is_dir() and not entry.is_symlink():
@@ -63,10 +63,10 @@ def create_directory(path: Path, files: Mapping[str, bytes]) -> None:
 
 
 def read_private(path: Path) -> bytes:
-    """Read a file with a key.
+    """Read a private key file.
 
-    :raises BlixardError: FAILED_PRECONDITION when anybody but its owner may open it.
-    :raises FileNotFoundError: there is no such file.
+    :raises BlixardError: FAILED_PRECONDITION if anyone but the owner has access to the file.
+    :raises FileNotFoundError: if the file does not exist.
     """
     with path.open("rb") as file:
         mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)

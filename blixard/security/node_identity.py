@@ -1,7 +1,8 @@
-"""Who a node is: written into its certificate, and read from a peer's. Pure.
+"""Encodes a node's identity for its certificate, and reads it from a peer's. Does no I/O.
 
-As a URI it is ``blixard://CLUSTER/NAME/NUMBER``. Besides, each member has a host name that says the
-same without an address, so that who connects to a member can have TLS check that it is that one.
+The identity is the URI ``blixard://CLUSTER/NAME/NUMBER``. Each node also has a synthetic host name
+that is independent of its address, so that TLS host name verification can check that a connection
+reached the intended node.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ _ID = re.compile(r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?")
 _NUMBER = re.compile(r"[1-9][0-9]{0,15}")
 NUMBER_MAX = 2**53 - 1
 MEMBER_HOSTS = ".blixard.internal"
-"""How the host names of members end. No name server has them (ICANN reserved ``internal``)."""
+"""Suffix of the nodes' synthetic host names. Not in DNS (ICANN reserved ``internal``)."""
 
 
 class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
-    """One member of one cluster. `number` is its id in the log, never used again."""
+    """One node of one cluster. `number` is the node's ID in the log and is never reused."""
 
     cluster_id: str
     name: str
@@ -30,9 +31,9 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def uri(self) -> str:
-        """What its certificate says.
+        """The identity URI in the node's certificate.
 
-        :raises BlixardError: INVALID_ARGUMENT for a part that does not fit a URI as it stands.
+        :raises BlixardError: INVALID_ARGUMENT if a component is not valid in the URI.
         """
         if not 1 <= self.number <= NUMBER_MAX:
             raise invalid("number", f"{self.number} is not from 1 to {NUMBER_MAX}")
@@ -40,19 +41,21 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def host(self) -> str:
-        """The host name of this member alone."""
+        """The synthetic host name that is unique to this node."""
         return f"{self.number}.{self.cluster_id.lower()}{MEMBER_HOSTS}"
 
 
 def cluster_uri(cluster_id: str) -> str:
-    """What the CA's certificate says. :raises BlixardError: as `NodeIdentity.uri`."""
+    """Return the URI in the CA certificate.
+    :raises BlixardError: as `NodeIdentity.uri`.
+    """
     return f"{_SCHEME}{_checked('cluster_id', cluster_id)}"
 
 
 def identity_of(certificate: x509.Certificate) -> NodeIdentity:
-    """Whose certificate it is. Whether the cluster's CA signed it is TLS's business.
+    """Return the node identity in a certificate. Verifying the signature is left to TLS.
 
-    :raises BlixardError: UNAUTHENTICATED for anything but exactly one identity in its one form.
+    :raises BlixardError: UNAUTHENTICATED unless there is exactly one identity, in canonical form.
     """
     try:
         uris = uris_of(certificate)
@@ -70,7 +73,7 @@ def identity_of(certificate: x509.Certificate) -> NodeIdentity:
 
 
 def identity_in(pem: bytes) -> NodeIdentity:
-    """Whose certificate a PEM text begins with. :raises BlixardError: as `identity_of`."""
+    """Return the identity in the first PEM certificate. Raises as `identity_of` does."""
     try:
         certificate = x509.load_pem_x509_certificate(pem)
     except ValueError as error:
@@ -81,7 +84,9 @@ def identity_in(pem: bytes) -> NodeIdentity:
 def names_of(
     certificate: x509.Certificate | x509.CertificateSigningRequest,
 ) -> tuple[x509.GeneralName, ...]:
-    """The alternative names it has. :raises ValueError: where its extensions cannot be parsed."""
+    """Return the subject alternative names.
+    :raises ValueError: for malformed extensions.
+    """
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
@@ -90,7 +95,9 @@ def names_of(
 
 
 def uris_of(certificate: x509.Certificate) -> list[str]:
-    """The URIs among its alternative names. :raises ValueError: as `names_of`."""
+    """Return the URIs among the alternative names.
+    :raises ValueError: as `names_of`.
+    """
     names = names_of(certificate)
     return [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]
 

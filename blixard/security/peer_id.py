@@ -1,8 +1,8 @@
-"""A node's Ed25519 key. The public half is its peer id: by that peer-to-peer networks call a node.
+"""Manages a node's Ed25519 key, whose public half is the node's ID in peer-to-peer networks.
 
-The CA binds the id to the node's certificate, as one host name more, so that who connects to an id
-has TLS check it. It does so for who proves to have the key: by a signature over the public key that
-is to be certified, which is of no use with any other.
+The CA binds this peer ID to the node's certificate as an additional host name, so that TLS can
+verify a connection to a peer ID. The requester must prove possession of the Ed25519 key by signing
+the public key that is to be certified. The proof is useless with any other key.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ FILE = "peer.key"
 PeerKey = Ed25519PrivateKey
 
 _ID = re.compile(r"[0-9a-f]{64}")
-# A member's own host has one label more (`NodeIdentity.host`).
+# A node's own host name (`NodeIdentity.host`) has one more label and does not match.
 _HOST = re.compile(rf"([a-z2-7]{{52}}){re.escape(MEMBER_HOSTS)}")
 _PROOF = re.compile(rb"blixard-peer:([0-9a-f]{64}):([0-9a-f]{128})")
-# The key signs other things too, and none of them may be taken for this.
+# Domain separation: the key signs other data too, which must not be usable as this proof.
 _CONTEXT = b"blixard: this peer id is for the node with the key\0"
 
 
 def new_peer_key() -> PeerKey:
-    """A fresh key."""
+    """Generate a peer key."""
     return Ed25519PrivateKey.generate()
 
 
 def peer_key_pem(key: PeerKey) -> bytes:
-    """The key as unencrypted PKCS #8 PEM."""
+    """Return the key as unencrypted PKCS #8 PEM."""
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
@@ -48,7 +48,9 @@ def peer_key_pem(key: PeerKey) -> bytes:
 
 
 def read_peer_key(pem: bytes) -> PeerKey:
-    """The key in a PEM text. :raises ValueError, TypeError, UnsupportedAlgorithm: it has none."""
+    """Parse a PEM peer key.
+    :raises ValueError, TypeError, UnsupportedAlgorithm: if invalid.
+    """
     key = serialization.load_pem_private_key(pem, password=None)
     if not isinstance(key, Ed25519PrivateKey):
         raise TypeError("not an Ed25519 key")
@@ -56,10 +58,10 @@ def read_peer_key(pem: bytes) -> PeerKey:
 
 
 def ensure_peer_key(directory: Path) -> PeerKey:
-    """The node's key in the directory of its keys, made where there is none. Blocking.
+    """Load the node's peer key from its key directory, or create the key. Blocking.
 
-    :raises BlixardError: FAILED_PRECONDITION where it is damaged, or others can read it;
-        UNAVAILABLE where it cannot be read or written.
+    :raises BlixardError: FAILED_PRECONDITION if the key is damaged or readable by other users;
+        UNAVAILABLE if the key cannot be read or written.
     """
     path = directory / FILE
     try:
@@ -81,14 +83,14 @@ def ensure_peer_key(directory: Path) -> PeerKey:
 
 
 def id_of(key: PeerKey) -> str:
-    """Its public key in hex."""
+    """Return the peer ID: the public key in hex."""
     return key.public_key().public_bytes_raw().hex()
 
 
 def host_of(peer_id: str) -> str:
-    """The host name in the certificate of the node with this id: the id in base 32.
+    """Return the certificate host name for a peer ID. Its first label is the ID in base 32.
 
-    :raises BlixardError: INVALID_ARGUMENT for what is no id.
+    :raises BlixardError: INVALID_ARGUMENT if `peer_id` is malformed.
     """
     if _ID.fullmatch(peer_id) is None:
         raise invalid("peer_id", f"{peer_id!r} is not an Ed25519 public key in 64 hex digits")
@@ -97,9 +99,9 @@ def host_of(peer_id: str) -> str:
 
 
 def certified_id(certificate: x509.Certificate) -> str:
-    """The peer id of the node whose certificate it is; empty where it has none, as before 0.4.0.
+    """Return the peer ID in a node's certificate, or '' if it has none (as before 0.4.0).
 
-    Whether the cluster's CA signed it is TLS's business.
+    Verifying the CA's signature is left to TLS.
     """
     try:
         names = [str(name.value) for name in names_of(certificate)]
@@ -114,13 +116,15 @@ def certified_id(certificate: x509.Certificate) -> str:
 
 
 def prove(key: PeerKey, certified: ec.EllipticCurvePublicKey) -> bytes:
-    """What a request for a certificate of `certified` says to have the id of `key` in it."""
+    """Return the proof of possession of `key` for a certificate request for `certified`."""
     signature = key.sign(_signed(certified))
     return f"blixard-peer:{id_of(key)}:{signature.hex()}".encode()
 
 
 def proved_id(proof: bytes, certified: ec.EllipticCurvePublicKey) -> str:
-    """The id that `prove` was given the key of. :raises ValueError: it proves none."""
+    """Verify a proof from `prove` and return the peer ID.
+    :raises ValueError: if invalid.
+    """
     found = _PROOF.fullmatch(proof)
     if found is None:
         raise ValueError("the proof of the peer id has another form")

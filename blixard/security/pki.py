@@ -1,12 +1,12 @@
-"""A node's certificate, made at first start and renewed in time.
+"""Creates a node's certificate at first start and renews it before it expires.
 
-The directory holds the CA (see ``authority``) and ``node.pem``: the node's key, its certificate and
-the CA's, in one file, so that a renewal replaces all or nothing. The CA's comes along because a
-host that joins knows no more of it than its hash: listeners show it. The key of the node's peer id
-stays the same (see ``peer_id``).
+The directory holds the CA (see `blixard.security.authority`) and ``node.pem``. That file contains
+the node's key, its certificate and the CA certificate, so that a renewal is atomic. Listeners
+present the CA certificate too, because a joining host knows only its hash. Renewal does not change
+the peer key (see `blixard.security.peer_id`).
 
-A node that has the CA's key renews by itself. Another one asks a member that has it: `request`,
-then `take`.
+A node that has the CA key renews its own certificate. Any other node requests a certificate from a
+node with the key, and stores the result with `take`.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ NODE = "node.pem"
 
 
 class _Held(msgspec.Struct, frozen=True):
-    """What ``node.pem`` holds. `others` are the certificates after the node's own."""
+    """The content of ``node.pem``. `others` are the certificates after the node's own."""
 
     certificate: x509.Certificate
     key: PrivateKey
@@ -48,15 +48,16 @@ class _Held(msgspec.Struct, frozen=True):
 
 
 class NodeCredentials(msgspec.Struct, frozen=True, kw_only=True):
-    """What a listener and a peer need, as PEM for gRPC. ``repr`` leaves the key out.
+    """A node's TLS credentials, in PEM as gRPC needs them. ``repr`` omits the key.
 
-    Between members both sides show `chain_pem` with `key_pem`, and trust `ca_cert_pem` alone.
+    Between nodes, both sides present `chain_pem` with `key_pem` and trust only `ca_cert_pem`.
 
-    ``ca_fingerprint``: SHA-256 of the CA's DER in hex, for people to compare and clients to pin.
-    ``not_after``: end of the node certificate's life, UTC. ``node_file``: PEM file with the
-    node's key and certificates. ``issued``: why the node's certificate was issued just now, empty
-    when the one at hand was kept. ``due``: why another member has to be asked for a new one,
-    empty when not. ``signs``: whether this node has the CA's key.
+    - ``ca_fingerprint``: SHA-256 (hex) of the CA's DER, for people to compare and clients to pin.
+    - ``not_after``: expiry of the node certificate, in UTC.
+    - ``node_file``: the PEM file with the node's key and certificates.
+    - ``issued``: why the certificate was just issued; empty if the existing one was kept.
+    - ``due``: why a new certificate must be requested from another node; otherwise empty.
+    - ``signs``: whether this node has the CA key.
     """
 
     ca_cert_pem: bytes
@@ -86,21 +87,21 @@ def ensure(
     now: datetime,
     anew: bool = False,
 ) -> NodeCredentials:
-    """Load the credentials, making or renewing what is due. Blocking; one caller at a time.
+    """Load the credentials, creating or renewing them as needed. Blocking; one caller at a time.
 
-    The node's certificate is issued anew when its names change, of which its peer id is one, when
-    less than a third of its life is left, and when it is missing, damaged or not this CA's.
+    The node's certificate is reissued if its names (including the peer ID) change, if less than a
+    third of its lifetime is left, or if it is missing, damaged or from another CA.
 
-    :param directory: made with mode 0700 when missing; its parent must exist.
-    :param names: DNS names and IP addresses under which clients reach this node.
-    :param now: the time, with its zone.
-    :param anew: have the certificate issued anew though it is good.
-    :raises BlixardError: FAILED_PRECONDITION when the CA is incomplete, damaged, readable by
-        others, another cluster's or out of its life, and when a node without the CA's key has no
-        certificate that other members accept; INVALID_ARGUMENT for a bad name; UNAVAILABLE when
-        files cannot be written or read.
+    :param directory: created with mode 0700 if missing. Its parent must exist.
+    :param names: DNS names and IP addresses at which clients reach this node.
+    :param now: the current time, with a time zone.
+    :param anew: reissue the certificate even if it is valid.
+    :raises BlixardError: FAILED_PRECONDITION if the CA is incomplete, damaged, readable by other
+        users, from another cluster or outside its validity period, or if a node without the CA key
+        has no certificate that other nodes accept; INVALID_ARGUMENT for an invalid name;
+        UNAVAILABLE if files cannot be written or read.
     """
-    node_names(identity, names, "")  # a bad one is said before anything is made
+    node_names(identity, names, "")  # reject an invalid name before creating anything
     try:
         keyfiles.sweep(directory.parent)
         if not directory.is_dir() or not any(directory.iterdir()):
@@ -141,17 +142,19 @@ def take(
     identity: NodeIdentity,
     now: datetime,
 ) -> NodeCredentials:
-    """Keep a certificate (PEM) that another member issued for `key`. Blocking, as `ensure`.
+    """Store a certificate (PEM) that another node issued for `key`. Blocking, as `ensure`.
 
-    :param ca_key: the CA's key (PEM), which comes along for a voter; empty for others.
-    :raises BlixardError: as `ensure`, and INTERNAL where it is not what was asked for.
+    :param ca_key: the CA key (PEM) for a voter; empty for other nodes.
+    :raises BlixardError: as `ensure`; INTERNAL if the certificate does not match the request.
     """
     try:
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
         issued = x509.load_pem_x509_certificate(certificate)
         # A voter before 0.4.0 leaves the peer id out.
-        ours = certified_id(issued) in ("", id_of(ensure_peer_key(directory)))
-        if not (ours and same_key(issued, key) and _accepted(issued, ca.certificate, now)):
+        peer_id_matches = certified_id(issued) in ("", id_of(ensure_peer_key(directory)))
+        if not (
+            peer_id_matches and same_key(issued, key) and _accepted(issued, ca.certificate, now)
+        ):
             raise BlixardError(Code.INTERNAL, "the certificate that came is not the one asked for")
         if ca_key and ca.key is None:
             authority.add_key(directory, ca_key, ca.certificate)
@@ -163,20 +166,20 @@ def take(
 
 
 def node_file(key: PrivateKey, certificate: x509.Certificate, ca: x509.Certificate) -> bytes:
-    """The content of ``node.pem``."""
+    """Return the content of ``node.pem``."""
     return key_pem(key) + certificate_pem(certificate) + certificate_pem(ca)
 
 
 def server_ssl_context(credentials: NodeCredentials) -> ssl.SSLContext:
-    """The context of a TLS server that presents the node's certificate.
+    """Return a TLS server context that presents the node's certificate.
 
-    TLS 1.3 alone: every client is ours or a current one (Python with OpenSSL 1.1.1 speaks it),
-    and with 1.2 go its renegotiation, its CBC suites and RSA key exchange.
+    Only TLS 1.3 is allowed. Every client is Blixard's own or a current one (Python with OpenSSL
+    1.1.1 suffices), and excluding TLS 1.2 removes renegotiation, CBC suites and RSA key exchange.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_cert_chain(credentials.node_file)
-    # Who has a certificate of the cluster's needs no token; nobody has to have one.
+    # A client certificate from the cluster CA is an optional alternative to a token.
     context.verify_mode = ssl.CERT_OPTIONAL
     context.load_verify_locations(cadata=credentials.ca_cert_pem.decode())
     context.set_alpn_protocols(["http/1.1"])
@@ -206,7 +209,7 @@ def _credentials(
 
 
 def _load_node(path: Path) -> _Held | None:
-    """The node's certificate and key, or None when there are none that belong together."""
+    """Load the node's certificate and key. Return None if missing, damaged or mismatched."""
     try:
         data = keyfiles.read_private(path)
         certificate, *others = x509.load_pem_x509_certificates(data)
@@ -224,7 +227,7 @@ def _why_issue(
     wanted: x509.SubjectAlternativeName,
     now: datetime,
 ) -> str:
-    """Why the node needs another certificate than the one held; empty when it does not."""
+    """Return why the node needs a new certificate, or '' if it does not."""
     if held is None:
         return "there is none that can be read"
     certificate = held.certificate
@@ -245,16 +248,16 @@ def _why_issue(
 
 
 def renewal_time(certificate: x509.Certificate, ca: x509.Certificate) -> datetime | None:
-    """From when a node's certificate is renewed: with a third of its life left.
+    """Return when a node's certificate is due for renewal: with a third of its lifetime left.
 
-    None at the end of the CA's life: a new one would end no later.
+    Return None if the certificate expires with the CA, because a new one would not last longer.
     """
     starts, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     return ends - (ends - starts) / 3 if ends < ca.not_valid_after_utc else None
 
 
 def _accepted(certificate: x509.Certificate, ca: x509.Certificate, now: datetime) -> bool:
-    """Whether other members take it."""
+    """Return whether other nodes accept the certificate."""
     in_life = certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc
     return in_life and signed_by(certificate, ca)
 

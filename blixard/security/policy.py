@@ -1,4 +1,4 @@
-"""What each caller may do. Pure: two tables and the functions that read them."""
+"""Authorizes calls by role and tenant, using static permission tables. Does no I/O."""
 
 from __future__ import annotations
 
@@ -13,38 +13,40 @@ from blixard.security.principal import Principal
 
 
 class Permission(StrEnum):
-    """The right that a method of the API asks for."""
+    """The permission that an API method requires."""
 
     READ = "read"  # state of VMs, images, nodes and operations
     CONSOLE_READ = "console.read"  # guests' output, which may hold their secrets
     VM_WRITE = "vm.write"  # create, change, start, stop and delete VMs; volumes
     IMAGE_WRITE = "image.write"  # upload, import by URL, export, verify and delete images
     IMAGE_IMPORT_PATH = "image.import_path"  # have the daemon read a file of its host
-    TOKEN_READ = "token.read"  # noqa: S105 -- the name of a right: list tokens, without secrets
-    TOKEN_WRITE = "token.write"  # noqa: S105 -- the name of a right: issue and revoke tokens
+    TOKEN_READ = "token.read"  # noqa: S105 -- not a secret: list tokens, without secrets
+    TOKEN_WRITE = "token.write"  # noqa: S105 -- not a secret: issue and revoke tokens
     METRICS = "metrics"  # scrape /metrics
     CONSOLE_WRITE = "console.write"  # type on guests' consoles
     AUDIT_READ = "audit.read"  # read and verify the audit log
-    MEMBER_WRITE = "member.write"  # let hosts join, give votes, remove members
-    STATE_READ = "state.read"  # copy the whole replicated state
+    MEMBER_WRITE = "member.write"  # let hosts join, promote voters, remove nodes
+    STATE_READ = "state.read"  # copy the complete replicated state
     VM_EXEC = "vm.exec"  # run programs, and read and write files, in guests, as their root
-    CLUSTER_JOIN = "cluster.join"  # become a member
-    CLUSTER_RENEW = "cluster.renew"  # have the certificate of a member renewed
-    CLUSTER_MIGRATE = "cluster.migrate"  # bring a guest here that an operation moves
-    CLUSTER_ENTER = "cluster.enter"  # have a node change its cluster
-    VM_ALONE = "vm.alone"  # start a VM of a node while no majority decides
+    CLUSTER_JOIN = "cluster.join"  # join the cluster
+    CLUSTER_RENEW = "cluster.renew"  # renew a node's certificate
+    CLUSTER_MIGRATE = "cluster.migrate"  # migrate a guest to this node as part of an operation
+    CLUSTER_ENTER = "cluster.enter"  # make a node join or leave a cluster
+    VM_ALONE = "vm.alone"  # start a node's VM without quorum
     POLICY_READ = "policy.read"  # list and check policies
     POLICY_WRITE = "policy.write"  # set and delete policies
     QUOTA_WRITE = "quota.write"  # set and remove tenants' quotas
-    IMAGE_RULES = "image.rules"  # say how the cluster keeps copies of images
-    PLATFORM_WRITE = "platform.write"  # say what machine and CPU new VMs get
-    NODE_WRITE = "node.write"  # cordon and drain nodes, and bring their VMs back
-    PLACEMENT_WRITE = "placement.write"  # say how full nodes may be, and which gets a VM
+    IMAGE_RULES = "image.rules"  # set the rules for image replicas
+    PLATFORM_WRITE = "platform.write"  # set the CPU baseline and machine type of new VMs
+    NODE_WRITE = "node.write"  # cordon and drain nodes, and migrate their VMs back
+    PLACEMENT_WRITE = "placement.write"  # set the capacity limits and placement rules
 
 
 class Resource(Value, frozen=True):
-    """What a right is asked for. `tenant` is empty for what belongs to the cluster itself, and for
-    lists of whatever the caller may see. `labels` are written ``KEY=VALUE``, and sorted.
+    """The object on which a permission is checked.
+
+    `tenant` is empty for cluster-wide objects, and for lists that are filtered by what the caller
+    may see. `labels` are sorted ``KEY=VALUE`` strings.
     """
 
     kind: str
@@ -64,9 +66,9 @@ _OF_KIND: Mapping[Permission, tuple[str, str]] = {
     _P.CLUSTER_ENTER: ("unix", "somebody on the host itself, by its Unix socket"),
     _P.VM_ALONE: ("unix", "somebody on the host itself, by its Unix socket"),
 }
-"""Rights that come with how a caller was authenticated, whatever its role: the kind, in words."""
-BY_ROLE = tuple(one for one in Permission if one not in _OF_KIND)
-"""Rights that roles, tenants and policies decide on."""
+"""Permissions granted by authentication kind, regardless of role: (kind, description)."""
+BY_ROLE = tuple(permission for permission in Permission if permission not in _OF_KIND)
+"""Permissions that are granted by roles, tenants and policies."""
 _ALLOWED: Mapping[Role, frozenset[Permission]] = {
     Role.ADMIN: frozenset(BY_ROLE),
     Role.OPERATOR: frozenset(
@@ -80,33 +82,35 @@ _ALLOWED: Mapping[Role, frozenset[Permission]] = {
 WITHIN_TENANTS = frozenset(
     {_P.READ, _P.CONSOLE_READ, _P.CONSOLE_WRITE, _P.VM_WRITE, _P.VM_EXEC, _P.IMAGE_WRITE}
 )
-"""The rights of who may act for some tenants alone; others concern the whole cluster."""
+"""Permissions that a tenant-scoped caller can hold. All others are cluster-wide."""
 DELEGABLE = frozenset({_P.TOKEN_READ, _P.TOKEN_WRITE, _P.AUDIT_READ})
-"""Rights that a delegated token has within its tenants too, where its role has them. The services
-behind them show and change no more than what is those tenants' own.
+"""Additional permissions that a delegated token has within its tenants, if its role has them.
+
+The services behind these permissions show and change only those tenants' objects.
 """
 
 
 def allowed(role: Role, permission: Permission) -> bool:
-    """Whether the role holds the permission."""
+    """Return whether the role holds the permission."""
     return permission in _ALLOWED[role]
 
 
 def reaches(role: Role, other: Role) -> bool:
-    """Whether one role holds every permission of another."""
+    """Return whether `role` holds every permission of `other`."""
     return _ALLOWED[other] <= _ALLOWED[role]
 
 
 def roles_with(permission: Permission) -> tuple[Role, ...]:
-    """The roles that hold a permission, the one with the fewest rights first."""
+    """Return the roles that hold a permission, least privileged first."""
     holders = [role for role in Role if allowed(role, permission)]
     return tuple(sorted(holders, key=lambda role: len(_ALLOWED[role])))
 
 
 def check(principal: Principal, permission: Permission, resource: Resource = CLUSTER) -> None:
-    """Return when the principal holds the permission on the resource.
+    """Check that the principal holds the permission on the resource.
 
-    :raises BlixardError: PERMISSION_DENIED, naming the principal, the right and the roles with it.
+    :raises BlixardError: PERMISSION_DENIED, naming the principal, the permission and the roles that
+        hold it.
     """
     kind, takes = _OF_KIND.get(permission, ("", ""))
     if kind:
@@ -114,7 +118,7 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
     else:
         holds = principal.role is not None and allowed(principal.role, permission)
     if principal.tenants and not kind and not _of_tenants(principal, permission):
-        # First, for no role would help.
+        # Reported before a missing role, because no role would help.
         other = " or a delegated one" if permission in DELEGABLE else ""
         raise BlixardError(
             Code.PERMISSION_DENIED,
@@ -138,12 +142,12 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
 
 
 def _of_tenants(principal: Principal, permission: Permission) -> bool:
-    """Whether who may act for some tenants alone can hold a permission at all."""
+    """Return whether a tenant-scoped principal can hold a permission at all."""
     return permission in WITHIN_TENANTS or (principal.delegated and permission in DELEGABLE)
 
 
 def _within(principal: Principal, permission: Permission, resource: Resource) -> bool:
-    """Whether who may act for some tenants alone can hold a permission on a resource."""
+    """Return whether a tenant-scoped principal can hold a permission on a resource."""
     if not _of_tenants(principal, permission):
         return False
     shared = resource.tenant == SHARED and permission is Permission.READ

@@ -1,4 +1,4 @@
-"""Who is calling: the value that identity makes and policy judges."""
+"""Defines `Principal`, the result of authentication and the input to authorization."""
 
 from __future__ import annotations
 
@@ -14,14 +14,16 @@ from blixard.model.cluster import Role
 class Principal(Value, frozen=True, omit_defaults=True):
     """An authenticated caller.
 
-    ``kind``: how it was authenticated. ``unix``: by the kernel, on a Unix socket; ``token``: by an
-    API token; ``certificate``: by one that stands for a token; ``enrolment``: by an enrolment
-    token; ``node``: another member, by its certificate; ``local``: the daemon itself. ``name``: the
-    user's, token's or member's name, or the enrolment token's id. ``role`` is None for who may only
-    join. ``tenants``, sorted, are those that it may act for; none: all. ``tenant`` is always empty:
-    members that are 0.3.0 name it. ``token``: the id of the token's record, known to the node that
-    was asked alone: `told` leaves it out, for 0.3.0 could not read it. `delegated`: its role counts
-    for its tenants' tokens and part of the audit log too.
+    - ``kind``: the authentication method. ``unix``: by the kernel, on a Unix socket; ``token``: an
+      API token; ``certificate``: a client certificate that represents a token; ``enrolment``: an
+      enrolment token; ``node``: another node's certificate; ``local``: the daemon itself.
+    - ``name``: the name of the user, token or node, or the enrolment token's ID.
+    - ``role``: None for a caller that may only join.
+    - ``tenants``: the tenants for which the caller may act, sorted. Empty means all.
+    - ``tenant``: always empty. Kept because nodes that run 0.3.0 send the field.
+    - ``token``: the ID of the token's record. Only the node that received the call knows the ID:
+      `told` omits it, because 0.3.0 cannot decode the field.
+    - ``delegated``: the role also applies to the tenants' tokens and their part of the audit log.
     """
 
     kind: Literal["unix", "token", "certificate", "enrolment", "node", "local"]
@@ -33,10 +35,10 @@ class Principal(Value, frozen=True, omit_defaults=True):
     delegated: bool = False
 
     def describe(self) -> str:
-        """How errors, logs and records name this caller."""
+        """Return the caller's name as used in errors, logs and audit records."""
         role = "" if self.role is None else f" ({self.role.value})"
         return f"{self.kind}:{self.name}{role}"
 
     def told(self) -> bytes:
-        """In MessagePack, as other members are told on whose behalf they are called."""
+        """Encode the principal in MessagePack, for a call to another node on its behalf."""
         return msgspec.msgpack.encode(replace(self, token=""))

@@ -1,4 +1,4 @@
-"""How many calls each caller may make: a bucket a caller, filled at a steady rate. Pure."""
+"""Limits each caller's call rate with a token bucket. Does no I/O."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.principal import Principal
 
 CALLERS_MAX = 10_000
-"""So many callers are remembered; the one that was quiet for longest is forgotten first."""
+"""Maximum number of tracked callers. The least recently active caller is evicted first."""
 
 
 class Rates:
-    """Counts calls by kind and name of their callers.
+    """Token buckets, keyed by the caller's kind and name.
 
-    :param per_second: calls that a caller may make for ever; 0: there is no limit.
-    :param burst: calls that one may make at once after having been quiet.
+    :param per_second: the sustained call rate. 0 disables the limit.
+    :param burst: the number of calls that an idle caller may make at once.
     """
 
     def __init__(self, per_second: int, burst: int) -> None:
@@ -24,10 +24,10 @@ class Rates:
         self._left: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
 
     def spend(self, principal: Principal, now: float) -> None:
-        """Take note of a call.
+        """Charge one call to the principal.
 
-        :param now: seconds on a clock that never goes back.
-        :raises BlixardError: RESOURCE_EXHAUSTED, with when to come back.
+        :param now: seconds on a monotonic clock.
+        :raises BlixardError: RESOURCE_EXHAUSTED, with the time after which to retry.
         """
         if not self._per_second:
             return

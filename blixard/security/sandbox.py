@@ -1,12 +1,12 @@
-"""Programs that parse bytes from strangers, run with nothing worth taking over.
+"""Runs programs that parse untrusted data with minimal privileges.
 
-A disk image is written by whoever uploads it, or by a guest, and QEMU's parsers have had their
-holes. So `qemu-img` runs as a user of its own that owns nothing, with no way to new privileges,
-nothing of this process's environment, limits on everything that can grow, and open descriptors in
-the place of paths.
+A disk image is written by its uploader or by a guest, and QEMU's parsers have had vulnerabilities.
+`qemu-img` therefore runs as a dedicated user that owns nothing. It cannot gain privileges, inherits
+none of this process's environment, has resource limits, and receives open descriptors instead of
+paths.
 
-util-linux's prlimit(1) and setpriv(1) do that between fork and exec; Python code there (a
-``preexec_fn``) could deadlock in a process that has threads.
+util-linux's prlimit(1) and setpriv(1) apply these restrictions. Python code between fork and exec
+(a ``preexec_fn``) could deadlock in a process that has threads.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ import structlog
 _log = structlog.get_logger(__name__)
 
 IMAGE_USER = "blixard-img"
-"""The account that reads foreign disk images; packaging/sysusers.d makes it."""
+"""The account that parses untrusted disk images. packaging/sysusers.d creates it."""
 
 CONFINERS = ("prlimit", "setpriv")
 
@@ -34,17 +34,18 @@ CONFINERS = ("prlimit", "setpriv")
 _NAMELESS = range(65519, 61183, -1)
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
-# For each thread glibc's malloc reserves 64 MiB of addresses, which count against the limit like
-# memory in use: qemu-img, whose threads are as many as its requests, could not start the next one.
+# glibc's malloc reserves 64 MiB of address space per thread, which counts against the memory limit.
+# qemu-img starts one thread per request and would run out of address space.
 _ENVIRONMENT = {"MALLOC_ARENA_MAX": "1"}
 
-# Not the `umask` argument of subprocess, which uvloop refuses. The shell exports PWD of its own.
+# A shell sets the umask, because uvloop rejects subprocess's `umask` argument. The shell would
+# export PWD, so PWD is unset.
 _PRIVATE_FILES = 'umask 077 && unset PWD && exec "$@"'
 
 
 @dataclass(frozen=True)
 class Identity:
-    """Who a sandboxed program is."""
+    """The user and group under which a sandboxed program runs."""
 
     uid: int
     gid: int
@@ -52,11 +53,11 @@ class Identity:
 
 @dataclass(frozen=True, kw_only=True)
 class Limits:
-    """What one run may take; see setrlimit(2).
+    """Resource limits for one run; see setrlimit(2).
 
-    :param file_bytes: how long a file may become by its writes.
-    :param processes: processes and threads of the sandbox's user, all its runs together.
-    :param output_bytes: how much of the end of its output, and of its errors, is kept.
+    :param file_bytes: maximum size of a file that the program writes.
+    :param processes: processes and threads of the sandbox user, across all runs.
+    :param output_bytes: how many trailing bytes of stdout, and of stderr, are kept.
     """
 
     wall_seconds: float = 60.0
@@ -70,18 +71,18 @@ class Limits:
 
 @dataclass(frozen=True)
 class Ended:
-    """How a run ended: exit status, negative for a signal's number; the end of what it said."""
+    """A run's exit status (negative for a signal number) and the tails of stdout and stderr."""
 
     status: int
     output: bytes
     errors: bytes
 
     def as_os_error(self) -> OSError | None:
-        """The limit or the full disk that has ended it, if one has; time is a TimeoutError."""
+        """Return the error if a limit or a full disk ended the run. CPU time is a TimeoutError."""
         if self.status in {-signal.SIGXCPU, -signal.SIGKILL}:
             return TimeoutError()
         for number in (errno.EFBIG, errno.ENOSPC, errno.EDQUOT):
-            # In English: the program has no locale.
+            # The messages are in English, because the program has no locale.
             if os.strerror(number).encode() in self.errors:
                 return OSError(number, os.strerror(number))
         if self.status == -signal.SIGXFSZ:
@@ -90,10 +91,10 @@ class Ended:
 
 
 class Sandbox:
-    """Runs programs apart from this one.
+    """Runs programs as confined subprocesses.
 
-    :param identity: whom they run as, or None for this process's own user; only root can
-        choose, and every other limit holds all the same.
+    :param identity: the user to run as, or None for this process's user. Only root can switch
+        users. All other restrictions apply in both cases.
     """
 
     def __init__(self, identity: Identity | None) -> None:
@@ -110,13 +111,13 @@ class Sandbox:
         on_output: Callable[[bytes], None] | None = None,
         stdin: int = asyncio.subprocess.DEVNULL,
     ) -> Ended:
-        """Run a program to its end. A cancelled caller sees it dead.
+        """Run a program to completion. Cancellation kills the program and waits for its exit.
 
-        :param fds: descriptors that it inherits under the same numbers; `fd_path` names them.
-            Whoever opens such a name again needs the rights to the file, not to its directory.
-        :param on_output: given its output as it comes.
-        :raises FileNotFoundError: where the program, setpriv or prlimit is not installed.
-        :raises TimeoutError: when it took longer than its wall-clock time; it is dead then.
+        :param fds: descriptors that the program inherits under the same numbers; `fd_path` returns
+            their paths. Opening such a path requires access to the file, but not to its directory.
+        :param on_output: called with the program's output as it arrives.
+        :raises FileNotFoundError: if the program, setpriv or prlimit is not installed.
+        :raises TimeoutError: if the wall-clock limit is exceeded. The program has been killed.
         """
         process = await asyncio.create_subprocess_exec(
             *self._confinement(limits),
@@ -163,13 +164,13 @@ class Sandbox:
 
 
 def fd_path(fd: int) -> str:
-    """The name of a descriptor in the process that has it."""
+    """Return the path under which a process can open its own descriptor `fd`."""
     return f"/dev/fd/{fd}"
 
 
 @cache
 def image_sandbox() -> Sandbox:
-    """The sandbox for disk images that this process can make; the log says once which."""
+    """Return the best available sandbox for disk images, and log the choice once."""
     if os.geteuid() != 0:
         _log.info("disk images are parsed in a sandbox, but by the daemon's own user: not root")
         return Sandbox(None)
@@ -206,7 +207,7 @@ def _found(program: str) -> str:
 async def _end_of(
     stream: asyncio.StreamReader, count: int, heard: Callable[[bytes], None] | None = None
 ) -> bytes:
-    """The last bytes of a stream; a flood costs no memory."""
+    """Return the last `count` bytes of a stream, using bounded memory."""
     kept = b""
     while data := await stream.read(1 << 16):
         kept = (kept + data)[-count:]

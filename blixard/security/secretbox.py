@@ -1,9 +1,9 @@
-"""Encrypts what the state may not hold in the clear, such as a VM's user-data.
+"""Encrypts values that the state must not hold in plaintext, such as a VM's user-data.
 
-Envelope encryption: each text has a random data key, and the data key is wrapped by a key of
-the cluster. So a text can be handed to one node by handing it one data key. Both layers are
-AES-256-GCM (NIST SP 800-38D), bound by associated data to what the secret belongs to: a box
-cannot be moved to another VM. The cluster's keys come from one file by HKDF (RFC 5869).
+This is envelope encryption: each text has a random data key, which is wrapped by a cluster key. A
+node can therefore be given access to one text by giving it one data key. Both layers use
+AES-256-GCM (NIST SP 800-38D). The associated data binds a secret to its owner, so a ciphertext
+cannot be moved to another VM. The cluster keys are derived from one file by HKDF (RFC 5869).
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ _HEADER = "blixard-secrets-key-1"
 
 
 class SecretBox:
-    """Seals and opens texts under one root key of 32 bytes. ``repr`` leaves the key out.
+    """Encrypts and decrypts texts under one root key of 32 bytes. ``repr`` omits the key.
 
-    :param random: draws bytes; ``os.urandom``.
+    :param random: the source of random bytes, normally ``os.urandom``.
     """
 
     def __init__(self, root: bytes, *, random: Callable[[int], bytes] = os.urandom) -> None:
@@ -41,7 +41,8 @@ class SecretBox:
         self.key_id = _derive(root, b"id")[:8].hex()
         self._wrapping = AESGCM(_derive(root, b"wrap"))
         self._fingerprinting = hmac.new(_derive(root, b"fingerprint"), digestmod="sha256")
-        # Not the key of fingerprints: whoever makes a VM is told that of any text.
+        # Separate from the fingerprint key: anyone who creates a VM can obtain the fingerprint of
+        # an arbitrary text, and could otherwise forge tickets.
         self._ticket_key = _derive(root, b"ticket")
         self._random = random
 
@@ -49,19 +50,19 @@ class SecretBox:
         return f"SecretBox(key_id={self.key_id!r})"
 
     def fingerprint(self, text: str) -> str:
-        """What stands for a text in views, diffs and digests (hex); empty for an empty one."""
+        """Return the HMAC (hex) that replaces a text in views, diffs and digests; '' for ''."""
         if not text:
             return ""
-        mac = self._fingerprinting.copy()  # several times as fast as to begin with the key
+        mac = self._fingerprinting.copy()  # several times faster than initializing from the key
         mac.update(text.encode())
         return mac.hexdigest()
 
     def sign_ticket(self, data: bytes) -> bytes:
-        """The signature of a ticket's bytes."""
+        """Return the signature of an encoded console ticket."""
         return hmac.digest(self._ticket_key, data, "sha256")
 
     def seal(self, text: str, belongs_to: str) -> Sealed:
-        """Encrypt a text. `belongs_to` names its place; it opens there alone."""
+        """Encrypt a text. Decryption requires the same owner, `belongs_to`."""
         data_key = self._random(_KEY_BYTES)
         return Sealed(
             key_id=self.key_id,
@@ -71,10 +72,10 @@ class SecretBox:
         )
 
     def open(self, sealed: Sealed, belongs_to: str) -> str:
-        """The text.
+        """Decrypt a text.
 
-        :raises BlixardError: FAILED_PRECONDITION for another cluster key's, another place's or
-            a damaged box.
+        :raises BlixardError: FAILED_PRECONDITION if the ciphertext is damaged, or belongs to
+            another cluster key or another owner.
         """
         if sealed.key_id != self.key_id:
             raise BlixardError(
@@ -109,13 +110,13 @@ def _derive(root: bytes, purpose: bytes) -> bytes:
 def open_box(
     directory: Path, *, needed: frozenset[str], random: Callable[[int], bytes] = os.urandom
 ) -> SecretBox:
-    """The box of a node, its key made where none was needed yet. Blocking; one caller at a time.
+    """Load a node's `SecretBox`, creating its key if needed. Blocking; one caller at a time.
 
-    :param directory: holds the key file; made with mode 0700 when missing.
-    :param needed: ids of the keys under which the state holds secrets. While there are any, a
-        missing key is an error, never a reason for a new one.
-    :raises BlixardError: FAILED_PRECONDITION when the key is missing, damaged, readable by
-        others or another one; UNAVAILABLE when files cannot be read or written.
+    :param directory: holds the key file. Created with mode 0700 if missing.
+    :param needed: IDs of the keys under which the state holds secrets. If there are any, a missing
+        key is an error and no new key is created.
+    :raises BlixardError: FAILED_PRECONDITION if the key is missing, damaged, readable by other
+        users or not the needed key; UNAVAILABLE if files cannot be read or written.
     """
     path = directory / KEY_FILE
     try:
@@ -134,9 +135,9 @@ def open_box(
 
 
 def find_box(paths: Iterable[Path], key_id: str) -> SecretBox | None:
-    """The box of the one among these key files that has the id. Blocking.
+    """Return the `SecretBox` of the key file that has the ID `key_id`, or None. Blocking.
 
-    :raises BlixardError: FAILED_PRECONDITION where none has, and one of them cannot be used.
+    :raises BlixardError: FAILED_PRECONDITION if no file matches and at least one is unusable.
     """
     failure = None
     for path in paths:

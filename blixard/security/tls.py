@@ -1,4 +1,4 @@
-"""Certificates and keys that are in memory, for Python's TLS."""
+"""Loads in-memory certificates and keys into Python's `ssl` contexts."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import ssl
 
 
 def load_pems(context: ssl.SSLContext, chain: bytes, key: bytes) -> None:
-    """Have a context present this certificate, on connections from now on; PEM.
+    """Make `context` present a PEM certificate chain on future connections.
 
-    :param chain: its own certificate first.
+    :param chain: the certificates, leaf first.
     """
-    # OpenSSL's wrapper reads keys from files alone: this one is in memory, and nobody else's.
+    # The ssl module reads keys only from files. A memfd keeps the key in private memory.
     file = os.memfd_create("blixard-key")
     try:
         os.write(file, key + chain)

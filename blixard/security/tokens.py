@@ -1,8 +1,8 @@
-"""API tokens: ``blx_<id>_<secret>``.
+"""Creates and verifies API tokens: ``blx_<id>_<secret>``.
 
-The id (48 random bits in hexadecimal) finds the record, the secret (256 random bits) proves
-possession. A record keeps the secret's SHA-256 and no more. A slow or salted hash would add
-nothing: those make guessing of human passwords dear, and 256 random bits cannot be guessed.
+The ID (48 random bits in hexadecimal) identifies the record. The secret (256 random bits) proves
+possession. A record stores only the secret's SHA-256. A slow or salted hash would add nothing: such
+hashes protect guessable passwords, and 256 random bits cannot be guessed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _TOKEN = re.compile(r"blx_([0-9a-f]{12})_([A-Za-z0-9_-]{43})")
 
 
 class TokenSecretHash(msgspec.Struct, frozen=True, kw_only=True):
-    """What may be stored of a token: its id and the SHA-256 of its secret in hex."""
+    """The storable part of a token: its ID and the SHA-256 (hex) of its secret."""
 
     id: str
     secret_sha256: str
@@ -40,9 +40,9 @@ class PresentedToken(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def mint(random_bytes: Callable[[int], bytes]) -> tuple[str, TokenSecretHash]:
-    """A new token: the text to hand out once, and what to store.
+    """Create a token. Return the text to show once, and the hash to store.
 
-    :param random_bytes: ``secrets.token_bytes``; passed in so that this module draws nothing.
+    :param random_bytes: ``secrets.token_bytes``; a parameter to keep this module deterministic.
     """
     token_id = random_bytes(_ID_BYTES).hex()
     secret = base64.urlsafe_b64encode(random_bytes(_SECRET_BYTES)).decode().rstrip("=")
@@ -51,7 +51,7 @@ def mint(random_bytes: Callable[[int], bytes]) -> tuple[str, TokenSecretHash]:
 
 
 def parse(text: str) -> PresentedToken:
-    """Take a token apart.
+    """Parse a token.
 
     :raises BlixardError: UNAUTHENTICATED; the message never repeats the text.
     """
@@ -65,7 +65,7 @@ def parse(text: str) -> PresentedToken:
 
 
 def matches(secret_sha256: str, secret: str) -> bool:
-    """Whether a presented secret is the one whose hash was stored, in constant time."""
+    """Return whether a secret matches the stored hash. Compares in constant time."""
     return hmac.compare_digest(secret_sha256, _digest(secret))
 
 

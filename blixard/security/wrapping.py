@@ -1,7 +1,8 @@
-"""Wraps secrets to the key of a certificate, so that nobody but its holder can read them.
+"""Encrypts secrets to a certificate's public key, so that only the key's holder can read them.
 
-A fresh P-256 key agrees with the recipient's (ECDH, NIST SP 800-56A); HKDF-SHA-256 makes of that an
-AES-256-GCM key, used once. Form: the fresh public key (65 bytes), nonce (12), ciphertext with tag.
+An ephemeral P-256 key and the recipient's key agree on a secret (ECDH, NIST SP 800-56A).
+HKDF-SHA-256 derives a single-use AES-256-GCM key from that secret. The format is the ephemeral
+public key (65 bytes), the nonce (12 bytes), and the ciphertext with its tag.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _NONCE_BYTES = 12
 
 
 def wrap(data: bytes, key: PublicKey, purpose: str) -> bytes:
-    """Encrypt `data` to a key. It opens under the same `purpose` alone."""
+    """Encrypt `data` to a public key. Decryption requires the same `purpose`."""
     fresh = new_key()
     point, nonce = _point(fresh.public_key()), os.urandom(_NONCE_BYTES)
     secret = _agreed(fresh, key, point + _point(key))
@@ -30,9 +31,10 @@ def wrap(data: bytes, key: PublicKey, purpose: str) -> bytes:
 
 
 def unwrap(box: bytes, key: PrivateKey, purpose: str) -> bytes:
-    """Decrypt what was wrapped to `key`.
+    """Decrypt data that was encrypted to `key`.
 
-    :raises BlixardError: FAILED_PRECONDITION for another key's, another purpose's or a damaged box.
+    :raises BlixardError: FAILED_PRECONDITION if the data is damaged, or is for another key or
+        purpose.
     """
     point, nonce = box[:_POINT_BYTES], box[_POINT_BYTES : _POINT_BYTES + _NONCE_BYTES]
     try:

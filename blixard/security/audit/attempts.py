@@ -1,7 +1,8 @@
-"""Denied reads on their way into the audit log, so that a loop of them does not fill the disk.
+"""Limits the audit records for denied reads, so that a looping client cannot fill the disk.
 
-Of each caller the first ones of an hour are written down at once, each thing that it tried once;
-the rest is counted, and comes as one record for each when the hour is over or somebody asks.
+Within a caller's hour, the first attempt for each method and resource is recorded immediately.
+Further attempts are counted. Each count becomes one record when the hour is over or when
+`Attempts.counted` is called.
 """
 
 from __future__ import annotations
@@ -12,20 +13,20 @@ from blixard.model.audit import AuditEvent
 
 HOUR_MS = 3_600_000
 DISTINCT_MAX = 100
-"""So many things a caller tries in an hour are told apart; of others the number is known."""
+"""Distinct attempts tracked per caller and hour. Further attempts share one counter."""
 
 _Key = tuple[str, ...]
 _REST: _Key = ()
 
 
 class Attempts:
-    """What each caller tried in its current hour. Memory is bounded by the number of callers."""
+    """Each caller's denied reads in its current hour. The number of callers bounds the memory."""
 
     def __init__(self) -> None:
         self._hours: dict[str, _Hour] = {}
 
     def take(self, event: AuditEvent) -> list[AuditEvent]:
-        """The records to write because of one more attempt."""
+        """Register a denied read and return the records that must be written now."""
         hour = self._hours.get(event.principal)
         due: list[AuditEvent] = []
         if hour is None or not 0 <= event.at_ms - hour.since_ms < HOUR_MS:
@@ -34,7 +35,7 @@ class Attempts:
         return [*due, event] if hour.first(event) else due
 
     def counted(self) -> list[AuditEvent]:
-        """What was only counted so far. It is forgotten here, and the hours go on."""
+        """Return the counts as records and reset them. The current hours continue."""
         return [event for hour in self._hours.values() for event in hour.counted()]
 
 
@@ -45,7 +46,7 @@ class _Hour:
         self._more: dict[_Key, AuditEvent] = {}
 
     def first(self, event: AuditEvent) -> bool:
-        """Whether the attempt is one to write down; else it is counted."""
+        """Return True if the attempt must be recorded now. Otherwise count the attempt."""
         key: _Key = (event.method, event.resource, event.tenant)
         if key not in self._known:
             if len(self._known) < DISTINCT_MAX:

@@ -1,8 +1,8 @@
-"""The lines of a chain and what makes them one: pure.
+"""Encodes and verifies the lines of an audit hash chain. Does no I/O.
 
-A line is ``HASH JSON``: the SHA-256 (hex) of the JSON's bytes, and one AuditEvent without its
-hash. The JSON holds the hash of the line before, across files, so that no line can be changed,
-removed, added or moved without the next ones contradicting it. ``sha256sum`` can check a line.
+A line is ``HASH JSON``: the SHA-256 (hex) of the JSON bytes, followed by one AuditEvent without its
+hash. The JSON contains the hash of the previous line, also across files. Changing, removing, adding
+or moving a line therefore invalidates the lines after it. ``sha256sum`` can check a line.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _decoder = msgspec.json.Decoder(AuditEvent)
 
 
 class Head(Value, frozen=True):
-    """How far a chain has got: its last record, and the log entry up to which it is complete."""
+    """A chain's last record, and the log index up to which the chain is complete."""
 
     sequence: int = 0
     hash: str = GENESIS
@@ -32,23 +32,23 @@ class Head(Value, frozen=True):
 
 
 class Broken(Exception):
-    """A record is not what was written; the text says which and in what way."""
+    """A record fails verification. The message names the record and the problem."""
 
 
 @dataclass
 class Link:
-    """The end of a chain while it is written or read: the next record must follow it."""
+    """The current end of a chain that is being written or read."""
 
     sequence: int = 0
     hash: str = GENESIS
     index: int = 0
 
     def extend(self, event: AuditEvent) -> bytes:
-        """The line of the next record, with its newline."""
+        """Advance the chain by `event` and return the event's line, including the newline."""
         self.sequence += 1
         event = replace(event, sequence=self.sequence, previous=self.hash)
         body = {name: value for name, value in asdict(event).items() if name != "hash"}
-        if not event.tenant:  # as members of older versions write it: their chains must agree
+        if not event.tenant:  # omitted as in older versions, so that all nodes' chains match
             del body["tenant"]
         if not event.address:
             del body["address"]
@@ -58,9 +58,9 @@ class Link:
         return f"{self.hash} ".encode() + data + b"\n"
 
     def follow(self, line: bytes) -> AuditEvent:
-        """The record of the next line, without its newline.
+        """Verify the next line (given without its newline) and return its record.
 
-        :raises Broken: where it is not the record that belongs here.
+        :raises Broken: if the record does not continue the chain.
         """
         event = decode(line)
         wanted = self.sequence + 1
@@ -74,7 +74,10 @@ class Link:
 
 
 def decode(line: bytes) -> AuditEvent:
-    """The record of one line by itself. :raises Broken: where it contradicts its own hash."""
+    """Decode one line without checking its position in the chain.
+
+    :raises Broken: if the line does not match its hash or is not an audit record.
+    """
     stated, _, data = line.partition(b" ")
     if hashlib.sha256(data).hexdigest().encode() != stated:
         raise Broken("the line does not match its own hash: it was edited")

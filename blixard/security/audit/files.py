@@ -1,7 +1,8 @@
-"""One chain in its directory: ``NAME-SEQUENCE.jsonl`` files in order, and ``NAME.head``.
+"""Stores one audit chain as ``NAME-SEQUENCE.jsonl`` files and a ``NAME.head`` file. Blocking.
 
-Lines are appended and synced before the head names them, so that after a crash there may be
-more lines than the head says, never fewer. Fewer means that somebody cut the chain. Blocking.
+Lines are appended and synced before the head file is updated. After a crash the chain can therefore
+have more lines than the head file states, but never fewer. Fewer lines mean that the chain was
+truncated.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _PRIVATE = 0o600
 
 
 class ChainFiles:
-    """Appends to a chain; `open` comes first. One writer at a time."""
+    """Appends to a chain. Call `open` first. Supports one writer at a time."""
 
     def __init__(
         self,
@@ -34,8 +35,10 @@ class ChainFiles:
         rotate_bytes: int = ROTATE_BYTES,
         keep_bytes: int | None = None,
     ) -> None:
-        """
-        :param keep_bytes: with each new file, older ones beyond that are removed; None: never.
+        """Set up the writer without touching the files.
+
+        :param keep_bytes: at each rotation, the oldest files beyond this total size are removed.
+            None keeps all files.
         """
         self._keep_bytes = keep_bytes
         self._directory = directory
@@ -47,14 +50,14 @@ class ChainFiles:
 
     @property
     def index(self) -> int:
-        """The log entry up to which the chain is complete."""
+        """The log index up to which the chain is complete."""
         return self._link.index
 
     def open(self) -> None:
-        """Find the end of the chain; what a crash left half-written is cut off.
+        """Find the end of the chain, and truncate a partial line left by a crash.
 
-        :raises BlixardError: FAILED_PRECONDITION where the chain's end is not what was written.
-        :raises OSError: where files cannot be read or written.
+        :raises BlixardError: FAILED_PRECONDITION if the end of the chain fails verification.
+        :raises OSError: if files cannot be read or written.
         """
         head = read_head(self._directory, self._name)
         paths = paths_of(self._directory, self._name)
@@ -80,9 +83,9 @@ class ChainFiles:
         self._size = 0 if self._path is None else self._path.stat().st_size
 
     def append(self, events: Sequence[AuditEvent], index: int) -> None:
-        """Make records durable; with them the chain is complete up to log entry `index`.
+        """Append records durably and mark the chain as complete up to log index `index`.
 
-        :raises OSError: nothing was appended.
+        :raises OSError: if the write fails. Nothing was appended in that case.
         """
         link = Link(self._link.sequence, self._link.hash, self._link.index)
         first, rotated = link.sequence + 1, False
@@ -104,7 +107,7 @@ class ChainFiles:
     def _write(self, path: Path, data: bytes) -> None:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, _PRIVATE)
         try:
-            # Over what an attempt that failed has left behind the end.
+            # Discard any bytes that a failed write left after the end of the chain.
             os.ftruncate(descriptor, self._size)
             os.lseek(descriptor, self._size, os.SEEK_SET)
             view = memoryview(data)
@@ -129,10 +132,11 @@ class ChainFiles:
 
 
 def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[AuditEvent]:
-    """The records of a chain, up to an incomplete line at the end.
+    """Yield and verify the records of a chain. An incomplete last line is ignored.
 
-    :param archives: directories with older files of it, which begin with the first record.
-    :raises Broken: also where files were removed before the start that the directory names.
+    :param archives: directories with older files of the chain, starting at its first record.
+    :raises Broken: if verification fails, including when files are missing that the start file does
+        not account for.
     """
     start = Start() if archives else read_start(directory, name)
     link = Link(start.sequence, start.hash)
@@ -145,9 +149,9 @@ def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[
 
 
 def read_from(directory: Path, name: str, index: int) -> Iterator[AuditEvent]:
-    """The records of log entry `index` and later ones. The first is found by bisection.
+    """Yield the records from log index `index` on. The first record is found by bisection.
 
-    :raises Broken: for a record that it meets; those before the first are not verified.
+    :raises Broken: if a record that is read fails verification. Earlier records are not verified.
     """
     paths = paths_of(directory, name)
     later = bisect_left(paths, True, key=lambda path: _reached(path, 0, index))
@@ -158,7 +162,7 @@ def read_from(directory: Path, name: str, index: int) -> Iterator[AuditEvent]:
             if link is None:
                 first = decode(line)
                 link = Link(first.sequence - 1, first.previous)
-            # An earlier one may have been appended after the search.
+            # A record with a lower index may have been appended after the search.
             if (event := link.follow(line)).index >= index:
                 yield event
 
@@ -169,16 +173,19 @@ def _offset_of(path: Path, index: int) -> int:
 
 
 def _reached(path: Path, offset: int, index: int) -> bool:
-    """Whether the file has no record from before log entry `index` at or after `offset`."""
+    """Return whether all records from `offset` on have a log index of at least `index`."""
     line = next(_lines(path, offset), None)
     return line is None or decode(line).index >= index
 
 
 def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditChain:
-    """Read a whole chain and say where it is first broken. :raises OSError:"""
+    """Verify a complete chain and report the first problem.
+
+    :raises OSError: if files cannot be read.
+    """
     start = Start() if archives else read_start(directory, name)
     last, problem = AuditEvent(sequence=start.sequence, hash=start.hash), ""
-    # First: records that are appended meanwhile may go beyond it.
+    # Read the head first: records appended during verification may go beyond the head.
     head = read_head(directory, name)
     at_head = "" if head is None or head.sequence else head.hash
     try:
@@ -208,9 +215,9 @@ def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditCh
 
 
 def read_head(directory: Path, name: str) -> Head | None:
-    """What the head file says, None where there is none.
+    """Return the content of the head file, or None if the file does not exist.
 
-    :raises BlixardError: FAILED_PRECONDITION for a file that is none.
+    :raises BlixardError: FAILED_PRECONDITION if the file is damaged.
     """
     path = _head_path(directory, name)
     try:
@@ -222,7 +229,7 @@ def read_head(directory: Path, name: str) -> Head | None:
 
 
 def paths_of(directory: Path, name: str, *archives: Path) -> list[Path]:
-    """The files of a chain in their order, each once; left out are those before its start."""
+    """Return a chain's files in order, without duplicates or files before the chain's start."""
     start = Start() if archives else read_start(directory, name)
     found: dict[str, Path] = {}
     for place in (*archives, directory):  # the directory's own copy may be longer
@@ -235,19 +242,19 @@ def _head_path(directory: Path, name: str) -> Path:
 
 
 def _lines(path: Path, offset: int = 0) -> Iterator[bytes]:
-    """The whole lines that begin at or after `offset`."""
+    """Yield the complete lines that begin at or after `offset`."""
     with path.open("rb") as file:
         if offset:
             file.seek(offset - 1)
             if not file.readline().endswith(b"\n"):
-                return  # it is being written: what follows would be the rest of it
+                return  # the line is still being written; reading on would return its remainder
         for line in file:
-            if line.endswith(b"\n"):  # else a write was cut: open() removes it
+            if line.endswith(b"\n"):  # otherwise a partial write, which open() removes
                 yield line[:-1]
 
 
 def _last_line(path: Path) -> bytes | None:
-    """The last whole line; what follows it is cut off, and the rest made durable."""
+    """Return the last complete line. Truncate anything after that line and sync the file."""
     with path.open("r+b") as file:
         data = file.read()
         end = data.rfind(b"\n") + 1

@@ -1,7 +1,7 @@
-"""What is left of a chain when its oldest files are removed: ``NAME.start``. Blocking.
+"""Removes the oldest files of an audit chain and maintains ``NAME.start``. Blocking.
 
-The start file names the last record that was removed and its hash, so that what is left can be
-verified from there, and what was archived verifies up to there.
+The start file holds the sequence number and hash of the last removed record. The remaining records
+can be verified from that point on, and archived records up to that point.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ _log = logging.getLogger(__name__)
 
 
 class Start(Value, frozen=True):
-    """The record before the first one that is left; nothing was removed where sequence is 0."""
+    """The last removed record. A `sequence` of 0 means that nothing was removed."""
 
     sequence: int = 0
     hash: str = GENESIS
 
 
 def read_start(directory: Path, name: str) -> Start:
-    """Where what is left of a chain begins.
+    """Return the point at which the retained part of a chain begins.
 
-    :raises BlixardError: FAILED_PRECONDITION for a file that is no start file.
+    :raises BlixardError: FAILED_PRECONDITION if the start file is damaged.
     """
     path = _path(directory, name)
     try:
@@ -42,17 +42,17 @@ def read_start(directory: Path, name: str) -> Start:
 
 
 def first_of(path: Path) -> int:
-    """The number of the first record of a chain's file, which its name says."""
+    """Return the sequence number of a chain file's first record, taken from the file name."""
     return int(path.stem.rpartition("-")[2])
 
 
 def prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -> None:
-    """Remove the oldest of a chain's files until the rest is no larger; the newest stays.
+    """Remove a chain's oldest files until the rest fits `keep_bytes`. The newest file is kept.
 
-    Where that fails, or a file is not what was written, it is said in the log, and all that is
-    not removed stays part of the chain: records can be written on all the same.
+    If removal fails or a file fails verification, the error is logged. The remaining files stay
+    part of the chain, and records can still be appended.
 
-    :param paths: the chain's files in their order.
+    :param paths: the chain's files in order.
     """
     try:
         _prune(directory, name, paths, keep_bytes)
@@ -73,7 +73,7 @@ def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -
     for path in paths[:gone]:
         _follow(link, path)
     start = Start(sequence=link.sequence, hash=link.hash)
-    # First: a file that is left over after a crash lies before the start and counts no more.
+    # Write the start file first, so that files left over after a crash are ignored.
     keyfiles.write(_path(directory, name), msgspec.json.encode(start))
     for path in paths[:gone]:
         path.unlink(missing_ok=True)
@@ -87,7 +87,7 @@ def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -
 
 
 def _follow(link: Link, path: Path) -> None:
-    """Read a file to its end: what somebody has edited is evidence, and stays."""
+    """Verify a file before its removal. A file that was edited is evidence and must be kept."""
     with path.open("rb") as file:
         for number, line in enumerate(file, 1):
             try:

@@ -1,9 +1,10 @@
-"""The two chains of a node, and the records on their way into them.
+"""Buffers audit records and writes them to a node's two chains: changes and denied calls.
 
-What was committed is written down lazily: the consensus log has it already, and after a crash
-the entries that the chain lacks are applied again and recorded then. Only before a snapshot
-takes entries out of the log must they be in the chain: `complete` sees to that. Denied calls
-stand in no log; they wait for the next flush, and equal ones meanwhile become one record.
+Committed changes are written lazily, because the consensus log already holds them. After a crash,
+the entries missing from the chain are applied again and recorded then. Entries must be in the chain
+only before a snapshot removes them from the log, which `Trail.complete` ensures. Denied calls are
+not in the consensus log. They are buffered until the next flush, and identical denials are merged
+into one record.
 """
 
 from __future__ import annotations
@@ -26,10 +27,11 @@ _Key = tuple[str, ...]
 
 
 class Trail:
-    """Records are handed in on the event loop; everything that blocks says so.
+    """A node's audit log. Records are added on the event loop. Blocking methods are marked.
 
-    :param keep_bytes: of each chain, the oldest files beyond that are removed; None: never.
-    :param on_pending: called on the event loop when there is something to flush.
+    :param keep_bytes: size limit per chain, beyond which the oldest files are removed. None keeps
+        all files.
+    :param on_pending: called on the event loop when there are records to flush.
     """
 
     def __init__(
@@ -51,8 +53,8 @@ class Trail:
     def open(self) -> None:
         """Find the ends of the chains. Blocking.
 
-        :raises BlixardError: FAILED_PRECONDITION where a chain's end is not what was written.
-        :raises OSError: where files cannot be read or written.
+        :raises BlixardError: FAILED_PRECONDITION if the end of a chain fails verification.
+        :raises OSError: if files cannot be read or written.
         """
         self.directory.mkdir(mode=0o700, exist_ok=True)
         keyfiles.sync_directory(self.directory.parent)
@@ -63,11 +65,11 @@ class Trail:
 
     @property
     def index(self) -> int:
-        """The log entry up to which changes were handed in."""
+        """The log index up to which changes have been added."""
         return self._index
 
     def changed(self, index: int, event: AuditEvent | None) -> None:
-        """Log entry `index` was applied; `event` None: there is nothing to record of it."""
+        """Record that log entry `index` was applied. `event` is None if it needs no record."""
         with self._handing:
             self._index = index
             if event is None:
@@ -76,31 +78,31 @@ class Trail:
         self.on_pending()
 
     def denied(self, event: AuditEvent) -> None:
-        """A call was refused before it could be a change."""
+        """Record a call that was denied before it could change the state."""
         with self._handing:
             _merge(self._refused, replace(event, chain=DENIED))
         self.on_pending()
 
     def looked(self, event: AuditEvent) -> None:
-        """A call was refused that would have changed nothing: there may be very many of them."""
+        """Record a denied read. Such records are rate-limited, because there can be very many."""
         with self._handing:
             taken = self._attempts.take(event)
-            for one in taken:
-                _merge(self._refused, replace(one, chain=DENIED))
+            for attempt in taken:
+                _merge(self._refused, replace(attempt, chain=DENIED))
         if taken:
             self.on_pending()
 
     def flush_all(self) -> None:
-        """As `flush`, with the attempts that were only counted so far."""
+        """Flush all records, including the denied reads that were only counted so far."""
         with self._handing:
             for event in self._attempts.counted():
                 _merge(self._refused, replace(event, chain=DENIED))
         self.flush()
 
     def flush(self) -> None:
-        """Make durable what was handed in. Blocking, from any thread.
+        """Write the buffered records durably. Blocking; may be called from any thread.
 
-        :raises OSError: what could not be written is kept for the next time.
+        :raises OSError: if writing fails. Unwritten records are kept for the next flush.
         """
         with self._flushing:
             with self._handing:
@@ -123,12 +125,12 @@ class Trail:
                         self._refused = refused
 
     def complete(self, index: int) -> None:
-        """Before a snapshot replaces the log up to `index`: the chain must have it. Blocking.
+        """Complete the chain up to `index` before a snapshot compacts the log. Blocking.
 
-        What was applied up to there was handed in; the last entries may have been the consensus
-        engine's own, of which nobody hears.
+        All applied entries up to `index` have been added already. The last entries may be internal
+        to the consensus engine, and such entries are not reported to the trail.
 
-        :raises OSError: the log must stay as it is.
+        :raises OSError: if writing fails. The log must not be compacted in that case.
         """
         with self._handing:
             self._index = max(self._index, index)
@@ -136,22 +138,28 @@ class Trail:
         assert self._changes.index >= index, "a snapshot is of entries that were applied"
 
     def read(self) -> Iterator[AuditEvent]:
-        """The records of both chains by time. Blocking. :raises Broken: OSError."""
+        """Return the records of both chains, merged by time. Blocking.
+
+        :raises Broken: if a record fails verification.
+        :raises OSError: if files cannot be read.
+        """
         chains = [files.read(self.directory, name) for name in NAMES]
         return merge(*chains, key=lambda event: event.at_ms)
 
     def changes_from(self, index: int) -> Iterator[AuditEvent]:
-        """The changes from that log entry on. Blocking. :raises Broken: OSError."""
+        """Return the changes from log index `index` on. Blocking; raises as `read` does."""
         return files.read_from(self.directory, CHANGES, index)
 
     def verify(self) -> tuple[AuditChain, ...]:
-        """Both chains, read as a whole. Blocking. :raises OSError:"""
+        """Flush and verify both chains. Blocking.
+        :raises OSError: on I/O errors.
+        """
         self.flush()
         return tuple(files.verify(self.directory, name) for name in NAMES)
 
 
 def _merge(into: dict[_Key, AuditEvent], event: AuditEvent) -> None:
-    who, about = (event.principal, event.caller, event.address), (event.resource, event.tenant)
-    key = (*who, event.method, *about, event.code)
+    caller, target = (event.principal, event.caller, event.address), (event.resource, event.tenant)
+    key = (*caller, event.method, *target, event.code)
     old = into.get(key)
     into[key] = event if old is None else replace(old, count=old.count + event.count)
