@@ -1,4 +1,4 @@
-"""Accepting connections without letting a flood of them hold up everything else."""
+"""Accepts connections and paces TLS handshakes, so that a flood cannot starve the event loop."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import structlog
 from blixard.aiokit.tasks import spawn
 
 ARRIVING_MAX = 4096
-"""So many clients of a listener may be about to say who they are: then the oldest has to go."""
+"""Maximum number of connections in setup per acceptor. Beyond that, the oldest is dropped."""
 
 _BACKLOG = 1024
 _RETRY_SECONDS = 1.0
@@ -26,15 +26,16 @@ _log = structlog.get_logger(__name__)
 
 
 class Acceptor:
-    """Gives each connection an asyncio.Protocol of its own.
+    """Accepts connections and creates an asyncio.Protocol for each.
 
-    asyncio's own servers begin all TLS handshakes that there are in one turn of the event loop, at
-    half a millisecond each and more; meanwhile nobody hears from a leader. Here they begin one by
-    one, none before its client has said something, and half of the time is left to others. Where
-    calls make the loop's turns long, several begin together, or newcomers would wait for minutes.
+    asyncio's servers start all pending TLS handshakes in one event loop iteration, at half a
+    millisecond or more each, which delays the Raft leader's heartbeats. This class starts
+    handshakes one at a time, only after the client has sent data, and leaves half of the time to
+    other tasks. When load makes loop iterations long, several handshakes start together, or new
+    clients would wait for minutes.
 
-    :param protocol: makes it, given the client's address; that is empty on a Unix socket.
-    :param handshake_seconds: how long a client may take until TLS stands.
+    :param protocol: creates the protocol from the client's address (empty on a Unix socket).
+    :param handshake_seconds: how long a client may take to establish TLS.
     """
 
     def __init__(
@@ -48,7 +49,7 @@ class Acceptor:
         self._has_queue = asyncio.Event()
 
     def listen(self, listener: socket.socket, context: ssl.SSLContext | None = None) -> None:
-        """Accept connections at a socket that is bound."""
+        """Start accepting connections on a bound socket."""
         listener.setblocking(False)
         listener.listen(_BACKLOG)
         if not self._accepting:
@@ -58,7 +59,7 @@ class Acceptor:
         )
 
     async def close(self) -> None:
-        """Accept no more; who is about to come in has to go."""
+        """Stop accepting, and drop the connections that are still being set up."""
         ending = [*self._accepting, *self._arriving]
         self._accepting.clear()
         for task in ending:
@@ -73,7 +74,7 @@ class Acceptor:
                     sock, address = await loop.sock_accept(listener)
                 except ConnectionAbortedError:
                     continue
-                except OSError as error:  # no more files may be open
+                except OSError as error:  # typically out of file descriptors
                     _log.warning("a connection was not accepted", error=str(error))
                     await asyncio.sleep(_RETRY_SECONDS)
                     continue
@@ -103,13 +104,16 @@ class Acceptor:
         )
 
     async def _speaks(self, sock: socket.socket) -> None:
-        """Wait for a client's first bytes, and for its turn. :raises TimeoutError: without any."""
+        """Wait for a client's first bytes, then for a handshake slot.
+
+        :raises TimeoutError: if the client sends nothing.
+        """
         loop = asyncio.get_running_loop()
-        said = asyncio.Event()
-        loop.add_reader(sock, said.set)
+        readable = asyncio.Event()
+        loop.add_reader(sock, readable.set)
         try:
             async with asyncio.timeout(self._handshake_seconds):
-                await said.wait()
+                await readable.wait()
         finally:
             loop.remove_reader(sock)
         self._queue.append(turn := asyncio.Event())
@@ -117,7 +121,7 @@ class Acceptor:
         await turn.wait()
 
     async def _let_in(self) -> None:
-        """Give turns: to one client, or one for each `_SECONDS_EACH` of the last round."""
+        """Release queued handshakes: one per `_SECONDS_EACH` of the last round, at least one."""
         loop, at_once = asyncio.get_running_loop(), 1
         while True:
             if not self._queue:
@@ -127,15 +131,15 @@ class Acceptor:
             for _ in range(min(at_once, len(self._queue))):
                 self._queue.popleft().set()
             begun = loop.time()
-            for _ in range(_STEPS):  # in which these have their handshakes
+            for _ in range(_STEPS):  # let the released handshakes run
                 await asyncio.sleep(0)
             await asyncio.sleep(min(loop.time() - begun, _PAUSE_SECONDS_MAX))
             at_once = min(max(1, int((loop.time() - begun) / _SECONDS_EACH)), _AT_ONCE_MAX)
 
 
 def _left(error: BaseException) -> None:
-    # Clients that say nothing, or nothing of TLS, or leave: as many as they like.
-    if not isinstance(error, OSError):  # which ssl.SSLError and TimeoutError are
+    # Silent, non-TLS and disconnecting clients are not logged: there can be any number.
+    if not isinstance(error, OSError):  # includes ssl.SSLError and TimeoutError
         _failed(error)
 
 

@@ -1,7 +1,8 @@
-"""Where the other members are: as the replicated table says, or as they say themselves.
+"""Tracks other nodes' addresses, from the replicated table and from their own announcements.
 
-A member that has moved cannot always tell the table: that takes a majority, which may need its
-vote. But it reaches the others, proves by its certificate who it is, and says where it is now.
+A node whose address has changed cannot always update the table, because an update needs a quorum,
+which may need that node's vote. The node can still connect to the others, authenticate with its
+certificate, and announce its new address.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ from collections.abc import Callable
 
 
 class AddressBook:
-    """Addresses by the member's number, ``HOST:PORT``. What is newer is tried first, and the other
-    one where nobody is there.
+    """Addresses (``HOST:PORT``) by node number.
 
-    `on_stray`: told when a member was met elsewhere than where the table has it.
+    The newer of the listed and the announced address is tried first, and the other after a failure.
+    `on_stray` is called when a node was reached at an address that the table does not list.
 
-    :param listed: where the replicated table has a member; '' where it does not say.
+    :param listed: returns a node's address in the replicated table, or '' if there is none.
     """
 
     def __init__(self, listed: Callable[[int], str]) -> None:
@@ -25,36 +26,36 @@ class AddressBook:
         self._seen: dict[int, str] = {}
         self._said: dict[int, str] = {}
         self._as_said: set[int] = set()
-        """Those that are looked for where they said last."""
+        """The nodes for which the announced address is currently preferred."""
 
     def find(self, member: int) -> str:
-        """Where to look for a member now; '' where nobody has said it."""
+        """Return the address at which to try a node now, or '' if none is known."""
         listed = self._newest(member)
-        said = self._said.get(member, "")
-        return said if said and (member in self._as_said or not listed) else listed
+        announced = self._said.get(member, "")
+        return announced if announced and (member in self._as_said or not listed) else listed
 
     def heard(self, member: int, address: str) -> None:
-        """A member that has proved who it is says where it is, or an administrator does."""
+        """Record an address announced by the authenticated node or by an administrator."""
         if address:
-            self._newest(member)  # what the table says already is older than this
+            self._newest(member)  # mark the table's current entry as older than this address
             self._said[member] = address
             self._as_said.add(member)
 
     def absent(self, member: int, address: str) -> None:
-        """Nobody who is that member was found there."""
+        """Record that the node was not found at `address`, and switch to the other address."""
         if member in self._said and self.find(member) == address:
             self._as_said ^= {member}
 
     def met(self, member: int, address: str) -> None:
-        """The member was reached there, and has proved who it is."""
+        """Record that the node was reached and authenticated at `address`."""
         self._met[member] = address
         if member in self.strays():
             self.on_stray()
 
     def strays(self) -> dict[int, str]:
-        """The members that were met where they are said to be now, and the table does not know it.
+        """Return the nodes that were reached at an announced address that the table lacks.
 
-        Others may look for them in vain, and they may have no other way to tell them.
+        Other nodes may be unable to reach these nodes, or to learn their addresses in another way.
         """
         return {
             member: address
@@ -65,7 +66,7 @@ class AddressBook:
         }
 
     def forget(self, member: int) -> None:
-        """A member was removed."""
+        """Discard the addresses of a removed node."""
         self._met.pop(member, None)
         self._seen.pop(member, None)
         self._said.pop(member, None)
@@ -74,6 +75,6 @@ class AddressBook:
     def _newest(self, member: int) -> str:
         listed = self._listed(member)
         if self._seen.get(member, listed) != listed:
-            self._as_said.discard(member)  # it has moved again, and told the table
+            self._as_said.discard(member)  # the table has been updated since the announcement
         self._seen[member] = listed
         return listed

@@ -1,4 +1,4 @@
-"""Who is let in as a member: those who belong to the same cluster, now. The others are counted."""
+"""Admits peers that are current members of this cluster, and counts and logs refusals."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ _principal = msgspec.msgpack.Decoder(Principal)
 
 
 class Admission:
-    """Decides on peers whose certificate this cluster's CA has signed.
+    """Checks peers whose certificate was signed by this cluster's CA.
 
-    :param admits: whether (name, number) is a member now.
-    :param on_refusal: told of each refusal, by one of REASONS.
+    :param admits: returns whether (name, number) is a current member.
+    :param on_refusal: called for each refusal, with one of REASONS.
     """
 
     def __init__(
@@ -49,18 +49,18 @@ class Admission:
         self._logged: dict[str, float] = {}
 
     def check_member(self, peer: NodeIdentity, address: str) -> None:
-        """:raises BlixardError: PERMISSION_DENIED where the peer is no member of this cluster."""
-        who = f"{peer.name} ({peer.number})"
+        """Raise PERMISSION_DENIED (a `BlixardError`) unless the peer is a cluster member."""
+        peer_name = f"{peer.name} ({peer.number})"
         if peer.cluster_id != self._me.cluster_id:
-            message = f"{who} belongs to cluster {peer.cluster_id}, not {self._me.cluster_id}"
+            message = f"{peer_name} belongs to cluster {peer.cluster_id}, not {self._me.cluster_id}"
             raise self.refused(OTHER_CLUSTER, address, message)
         if not self._admits(peer.name, peer.number):
-            raise self.refused(NO_MEMBER, address, f"{who} is no member of this cluster")
+            raise self.refused(NO_MEMBER, address, f"{peer_name} is no member of this cluster")
 
     def check(self, peer: NodeIdentity, incarnation: str, address: str) -> None:
-        """As `check_member`, and the member has to know the cluster as it is.
+        """Check as `check_member` does, and also require the current cluster incarnation.
 
-        :param incarnation: the cluster's, as the peer says.
+        :param incarnation: the cluster incarnation that the peer reports.
         """
         self.check_member(peer, address)
         if incarnation != self._incarnation:
@@ -71,7 +71,7 @@ class Admission:
             raise self.refused(OTHER_INCARNATION, address, message)
 
     def refused(self, reason: str, address: str, message: str) -> BlixardError:
-        """Count a refusal and log it, each kind once in a while: the error to answer with."""
+        """Count a refusal and return its error. Each message is logged at most once a minute."""
         self._on_refusal(reason)
         now = asyncio.get_running_loop().time()
         if now >= self._logged.get(message, now):
@@ -84,11 +84,13 @@ class Admission:
 
 
 def origin_of(member: NodeIdentity, principal: bytes | None, address: str = "") -> Origin:
-    """Who made a call, on the word of the member that sends it; without one, that member itself.
+    """Return the origin of a call from another node, trusting the principal that it forwards.
 
-    :param principal: in MessagePack.
-    :param address: that of the caller.
-    :raises BlixardError: INVALID_ARGUMENT where it is none.
+    Without a forwarded principal, the sending node itself is the caller.
+
+    :param principal: the forwarded principal in MessagePack.
+    :param address: the original caller's address.
+    :raises BlixardError: INVALID_ARGUMENT if `principal` cannot be decoded.
     """
     if not principal:
         return Origin(identity.from_member(member.name), asked=member.name)

@@ -1,4 +1,4 @@
-"""How much of this node's memory the calls of one caller may hold."""
+"""Limits how much of this node's memory one caller's calls may hold."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from blixard.transport.limits import MIB
 
 
 class Allowance:
-    """Of one caller, over all its connections and streams together."""
+    """One caller's memory budget, shared by all of the caller's connections and streams."""
 
     def __init__(self, count: int) -> None:
         self._count = self._left = count
 
     def spend(self, count: int) -> None:
-        """Hold so many bytes more. The last that fits may be longer than what is left.
+        """Charge `count` bytes. A charge may exceed the remaining budget if any budget is left.
 
-        :raises BlixardError: RESOURCE_EXHAUSTED where nothing is left.
+        :raises BlixardError: RESOURCE_EXHAUSTED if no budget is left.
         """
         if self._left <= 0:
             raise BlixardError(
@@ -27,5 +27,5 @@ class Allowance:
         self._left -= count
 
     def regain(self, count: int) -> None:
-        """Hold so many less."""
+        """Return `count` bytes to the budget."""
         self._left += count

@@ -1,4 +1,4 @@
-"""The rules that every wire's server keeps: routing, credentials, deadlines, defects, counting."""
+"""Server logic shared by all transports: routing, authentication, deadlines, errors, metrics."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ from blixard.security.principal import Principal
 from blixard.services.call import Call, Dispatcher
 
 Observer = Callable[[str, str, str, float], None]
-"""Told of every finished call: (wire, ``Service/Method``, code, seconds). The code is ``ok``,
-``cancelled`` or a value of Code; a method that does not exist is ``unknown``."""
+"""Called for each finished call with (transport, ``Service/Method``, code, seconds).
+
+The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is ``unknown``.
+"""
 
 OK = "ok"
 CANCELLED = "cancelled"
@@ -28,7 +30,7 @@ _BEARER = "bearer "
 
 @dataclass(frozen=True)
 class Origin:
-    """Who calls and from which address, and the node that was asked, where that is another one."""
+    """The caller, the caller's address and, for a forwarded call, the forwarding node."""
 
     principal: Principal
     asked: str = ""
@@ -36,24 +38,28 @@ class Origin:
 
 
 def find_method(key: str) -> Method:
-    """The row of ``Service/Method``. :raises BlixardError: NOT_FOUND, naming what there is."""
+    """Look up ``Service/Method``.
+    :raises BlixardError: NOT_FOUND, listing the alternatives.
+    """
     found = BY_KEY.get(key)
     if found is None:
         service = key.split("/", 1)[0]
         near = sorted(m.name for m in BY_KEY.values() if m.service == service)
-        there_is = (
+        alternatives = (
             f"{service} has {', '.join(near)}"
             if near
             else f"the services are {', '.join(sorted({m.service for m in BY_KEY.values()}))}"
         )
-        raise BlixardError(Code.NOT_FOUND, f"there is no method {key[:200]!r}: {there_is}")
+        raise BlixardError(Code.NOT_FOUND, f"there is no method {key[:200]!r}: {alternatives}")
     return found
 
 
 def authenticate(
     dispatcher: Dispatcher, authorization: str | None, *, counted: bool = True
 ) -> Principal:
-    """The principal of an ``Authorization`` value. :raises BlixardError: UNAUTHENTICATED."""
+    """Authenticate an ``Authorization`` value.
+    :raises BlixardError: UNAUTHENTICATED.
+    """
     if not authorization:
         raise BlixardError(
             Code.UNAUTHENTICATED, "this address wants a token: Authorization: Bearer blx_..."
@@ -64,9 +70,9 @@ def authenticate(
 
 
 def check_reader(principal: Principal) -> None:
-    """Let a caller read what is no method of the table: pages, health, reflection.
+    """Authorize access to endpoints outside the method table: pages, health and reflection.
 
-    :raises BlixardError: PERMISSION_DENIED for a host that may join the cluster, and no more.
+    :raises BlixardError: PERMISSION_DENIED for a host that may only join the cluster.
     """
     if principal.role is None:
         raise BlixardError(
@@ -76,12 +82,15 @@ def check_reader(principal: Principal) -> None:
 
 
 def deadline_after(seconds: float | None) -> float | None:
-    """The deadline, on the running loop's clock, of a call that may take `seconds`."""
+    """Return the deadline, on the running loop's clock, of a call that may take `seconds`."""
     return None if seconds is None else asyncio.get_running_loop().time() + seconds
 
 
 def seconds_until(deadline: float | None) -> float | None:
-    """What is left of a deadline; None without one. :raises BlixardError: DEADLINE_EXCEEDED."""
+    """Return the seconds left until a deadline, or None if there is no deadline.
+
+    :raises BlixardError: DEADLINE_EXCEEDED if the deadline has passed.
+    """
     if deadline is None:
         return None
     left = deadline - asyncio.get_running_loop().time()
@@ -91,7 +100,7 @@ def seconds_until(deadline: float | None) -> float | None:
 
 
 def check_body(method: Method, body: object | None) -> None:
-    """Refuse an upload without its bytes, and bytes that no upload asked for.
+    """Reject an upload without a body, and a body for any other kind of method.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -102,7 +111,7 @@ def check_body(method: Method, body: object | None) -> None:
 
 
 def check_inputs(method: Method, inputs: object | None) -> None:
-    """Refuse a bidirectional call without its items, and items that no other kind asked for.
+    """Reject a bidirectional call without inputs, and inputs for any other kind of method.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -115,15 +124,17 @@ def check_inputs(method: Method, inputs: object | None) -> None:
 async def run_unary(dispatcher: Dispatcher, call: Call) -> Value:
     """Dispatch a UNARY or UPLOAD call within its deadline.
 
-    :raises BlixardError: the handler's, DEADLINE_EXCEEDED, or INTERNAL for a defect.
+    :raises BlixardError: the handler's error, DEADLINE_EXCEEDED, or INTERNAL for an unexpected
+        exception.
     """
     async with _guarded(call):
         return await dispatcher.unary(call)
 
 
 async def run_stream(dispatcher: Dispatcher, call: Call) -> AsyncGenerator[Value, None]:
-    """Dispatch a SERVER_STREAM or BIDIRECTIONAL call within its deadline; closing it closes the
-    handler.
+    """Dispatch a SERVER_STREAM or BIDIRECTIONAL call within its deadline.
+
+    Closing the generator closes the handler.
 
     :raises BlixardError: as `run_unary`.
     """
@@ -153,7 +164,7 @@ async def _guarded(call: Call) -> AsyncIterator[None]:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED, f"{call.method.key} did not finish before its deadline"
             ) from error
-        import structlog  # noqa: PLC0415 - clients use this module too, and start without it
+        import structlog  # noqa: PLC0415 - imported late to keep client startup fast
 
         log = structlog.get_logger(__name__)
         log.exception("call failed", method=call.method.key, request_id=call.request_id)
@@ -164,14 +175,14 @@ async def _guarded(call: Call) -> AsyncIterator[None]:
 
 @dataclass
 class Outcome:
-    """How a call ended, for its observer."""
+    """The result code of a call, as reported to the observer."""
 
     code: str = OK
 
 
 @contextmanager
 def observed(observer: Observer, wire: str, key: str) -> Iterator[Outcome]:
-    """Time a call and tell `observer` how it ended, also when the caller went away."""
+    """Time a call and report its outcome to `observer`, also if the caller disconnects."""
     outcome = Outcome()
     started = time.perf_counter()
     try:
@@ -190,4 +201,4 @@ def observed(observer: Observer, wire: str, key: str) -> Iterator[Outcome]:
 
 
 def unobserved(wire: str, method_key: str, code: str, seconds: float) -> None:
-    """An observer that keeps nothing."""
+    """Ignore a finished call. This is the default observer."""

@@ -1,4 +1,4 @@
-"""A call that has come over one wire goes on over another one, whole."""
+"""Forwards a call that arrived on one transport to an endpoint of another."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.transport.endpoint import Endpoint
 
 
 async def unary(endpoint: Endpoint, call: Call) -> Value:
-    """Have a UNARY or UPLOAD call carried out there, under its id and within its deadline."""
+    """Run a UNARY or UPLOAD call at `endpoint`, keeping its request ID and deadline."""
     return await endpoint.unary(
         call.method,
         call.request,
@@ -23,7 +23,7 @@ async def unary(endpoint: Endpoint, call: Call) -> Value:
 
 
 async def stream(endpoint: Endpoint, call: Call) -> AsyncGenerator[Value, None]:
-    """Likewise a SERVER_STREAM or BIDIRECTIONAL call."""
+    """Run a SERVER_STREAM or BIDIRECTIONAL call at `endpoint`, as `unary` does."""
     items = endpoint.stream(
         call.method,
         call.request,
@@ -37,7 +37,7 @@ async def stream(endpoint: Endpoint, call: Call) -> AsyncGenerator[Value, None]:
 
 
 def _left(call: Call) -> float | None:
-    """Seconds until the deadline."""
+    """Return the seconds until the deadline."""
     if call.deadline is None:
         return None
     return max(0.0, call.deadline - asyncio.get_running_loop().time())

@@ -1,8 +1,8 @@
-"""The client side of a wire: one small interface, whatever the wire.
+"""Defines `Endpoint`, the client interface that every transport implements.
 
-Errors come back as the BlixardErrors that the dispatcher raised: same code, message, field and
-retry_after. A daemon that cannot be reached is UNAVAILABLE, a socket that may not be opened
-PERMISSION_DENIED.
+Errors are raised as the BlixardErrors that the dispatcher raised, with the same code, message,
+field and retry_after. An unreachable daemon is UNAVAILABLE. A socket that the caller may not open
+is PERMISSION_DENIED.
 """
 
 from __future__ import annotations
@@ -23,14 +23,15 @@ class Endpoint(Protocol):
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - it travels to the server as the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - sent to the server as the deadline
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """Run a UNARY or UPLOAD call.
 
-        :param timeout: seconds after which the caller no longer waits.
-        :param body: an upload's bytes in order; None for the other kinds.
-        :raises BlixardError: as the module says; an error of `body` itself comes back as it is.
+        :param timeout: seconds after which the caller stops waiting.
+        :param body: an upload's bytes in order; None for other kinds of call.
+        :raises BlixardError: see the module docstring. An exception from `body` is raised
+            unchanged.
         """
         ...
 
@@ -43,16 +44,16 @@ class Endpoint(Protocol):
         timeout: float | None = None,
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """Run a SERVER_STREAM or BIDIRECTIONAL call; closing the generator cancels it.
+        """Run a SERVER_STREAM or BIDIRECTIONAL call. Closing the generator cancels the call.
 
-        :param inputs: what a BIDIRECTIONAL call sends after `request`, taken no faster than the
-            other side reads; its end tells the handler that no more comes. None for the other
-            kind.
-        :raises BlixardError: as `unary`, also after items; an error of `inputs` itself cancels
-            the call and comes back as it is.
+        :param inputs: the items that a BIDIRECTIONAL call sends after `request`; None for a
+            SERVER_STREAM call. Items are consumed no faster than the server reads them, and the
+            handler is notified when they end.
+        :raises BlixardError: as `unary`, possibly after some items. An exception from `inputs`
+            cancels the call and is raised unchanged.
         """
         ...
 
     async def close(self) -> None:
-        """Close every connection; calls under way are cancelled."""
+        """Close all connections and cancel the calls in progress."""
         ...

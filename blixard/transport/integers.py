@@ -1,7 +1,7 @@
-"""Integer ranges of the schema, checked where a value does not come out of protobuf.
+"""Checks integers against the protobuf schema's ranges, for values not decoded from protobuf.
 
-A Struct's int has no bounds, its twin in blixard.v1 has; JSON and Python callers could
-otherwise hand in numbers that no other wire can carry.
+A Struct's int is unbounded, but the matching field in blixard.v1 is not. JSON and Python callers
+could otherwise pass numbers that the other transports cannot encode.
 """
 
 from __future__ import annotations
@@ -24,31 +24,31 @@ _RANGES: dict[int, tuple[int, int]] = {
 
 
 def check_integers(value: Value, path: str = "") -> None:
-    """Refuse an integer that its field in the schema cannot hold.
+    """Reject an integer that its field in the schema cannot hold.
 
     :raises BlixardError: INVALID_ARGUMENT with the field's dotted path.
     """
-    for name, twin in _with_integers(type(value).__name__):
+    for name, field in _with_integers(type(value).__name__):
         if item := getattr(value, name):  # most are empty, or 0
-            _check(item, twin, f"{path}.{name}" if path else name)
+            _check(item, field, f"{path}.{name}" if path else name)
 
 
 @cache
 def _with_integers(message: str) -> tuple[tuple[str, FieldDescriptor], ...]:
-    """The fields of a message that are integers, or may hold some."""
+    """Return the fields of a message that are integers or may contain integers."""
     kinds = {*_RANGES, FieldDescriptor.CPPTYPE_MESSAGE}
     fields = descriptor(message).fields_by_name.items()
-    return tuple((name, twin) for name, twin in fields if twin.cpp_type in kinds)
+    return tuple((name, field) for name, field in fields if field.cpp_type in kinds)
 
 
-def _check(item: Any, twin: FieldDescriptor, path: str) -> None:
+def _check(item: Any, field: FieldDescriptor, path: str) -> None:
     if isinstance(item, tuple):
         for index, element in enumerate(item):
-            _check(element, twin, f"{path}[{index}]")
+            _check(element, field, f"{path}[{index}]")
     elif isinstance(item, Value):
         check_integers(item, path)
-    elif isinstance(item, int) and twin.cpp_type in _RANGES:
-        low, high = _RANGES[twin.cpp_type]
+    elif isinstance(item, int) and field.cpp_type in _RANGES:
+        low, high = _RANGES[field.cpp_type]
         if not low <= item <= high:
             # The number is not echoed: it may have millions of digits.
             raise invalid(path, f"the number does not fit: from {low} to {high}")

@@ -1,4 +1,4 @@
-"""What a wire allows a caller to take: sizes in bytes, times in seconds."""
+"""The limits that a server imposes on callers. Sizes are in bytes and times in seconds."""
 
 from __future__ import annotations
 
@@ -33,14 +33,15 @@ class Limits:
     """How long a client may take to accept a stream's next item, or a reply."""
 
     keepalive_seconds: float = 30.0
-    """How often the connection of a silent bidirectional call is tried, and gRPC's any."""
+    """Keepalive interval for idle bidirectional calls and for all gRPC connections."""
 
     quiet_seconds: float = 15.0
-    """How long a stream says nothing at most: half of the shortest time that proxies are given."""
+    """Longest silence on a stream: half of the shortest idle timeout expected of proxies."""
 
     head_seconds: float = 1.0
-    """How long the headers of a stream that is accepted wait for its first item. What its method
-    refuses at once, such as a name that nothing has, is still told by the status."""
+    """How long an accepted stream's headers wait for the first item. An immediate error, such as an
+    unknown name, can then still be reported in the status.
+    """
 
     linger_seconds: float = 5.0
-    """How long the rest of a refused request is read and dropped, so that the refusal arrives."""
+    """How long the rest of a rejected request is read and dropped, so that the error arrives."""

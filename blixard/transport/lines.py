@@ -1,5 +1,7 @@
-"""What Raft and images ask of a transport: lines to other members, which carry frames both ways and
-go on."""
+"""Defines peer streams (`Line`): long-lived, bidirectional frame streams between nodes.
+
+Raft, image transfers and replication use this interface, which gRPC and QUIC implement.
+"""
 
 from __future__ import annotations
 
@@ -14,75 +16,85 @@ READ_INDEX = "ReadIndex"
 IMAGE = "Image"
 STANDBY = "Standby"
 PURPOSES = (MESSAGES, PROPOSE, SNAPSHOT, FOLLOW, READ_INDEX, IMAGE, STANDBY)
-"""What a line is for. A member has one of each kind to another one, but any number for images
-and standby copies."""
+"""The purposes of a peer stream. A node has one stream per purpose to each other node, except for
+images and replication, which can have any number.
+"""
 
 ACCEPTED = b""
-"""An answer's first frame: the caller is let in, and what it sent on an earlier line is dealt with.
-Also the last one to messages: all of them are handed on."""
+"""The first frame of a response: the caller is admitted, and the frames of its previous stream have
+been processed. On a MESSAGES stream also the last frame: all messages were delivered.
+"""
 
 
 class Line(Protocol):
-    """One line. Close it in any case."""
+    """A peer stream. The owner must always close the stream."""
 
     @property
     def target(self) -> str:
-        """Where it leads, for people."""
+        """The remote end, for logs and error messages."""
         ...
 
     @property
     def old(self) -> bool:
-        """Whether there is a better way now: finish, and open another line."""
+        """Whether a better connection now exists. If so, finish and open a new stream."""
         ...
 
     async def accepted(self) -> None:
-        """Wait until the other side lets this node in. :raises BlixardError: why it does not."""
+        """Wait until the peer admits this node.
+        :raises BlixardError: if the peer does not.
+        """
         ...
 
     async def read(self) -> bytes:
-        """The next frame. :raises BlixardError: why there is none."""
+        """Return the next frame.
+        :raises BlixardError: if the stream has ended.
+        """
         ...
 
     async def write(self, frame: bytes) -> None:
-        """Send a frame; returns when there is room for another. :raises BlixardError: if not."""
+        """Send a frame and wait for buffer space.
+        :raises BlixardError: if the stream ended.
+        """
         ...
 
     def check(self) -> None:
-        """:raises BlixardError: why the line has ended, if it has."""
+        """Raise the `BlixardError` that ended the stream, if the stream has ended."""
         ...
 
     async def finish(self) -> None:
-        """Send no more, and wait until the other side has read everything."""
+        """Stop sending, and wait until the peer has read everything."""
         ...
 
     def close(self) -> None:
-        """End it."""
+        """Close the stream."""
         ...
 
 
 class Lines(Protocol):
-    """Lines to members, by their numbers."""
+    """Opens peer streams to other nodes, by node number."""
 
     def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> Line:
-        """A line, on which nothing has been sent yet.
+        """Open a peer stream without sending any frame.
 
-        :param on_end: called when it has ended, by whichever side.
-        :raises BlixardError: UNAVAILABLE where the member's address is not known.
+        :param on_end: called when either side ends the stream.
+        :raises BlixardError: UNAVAILABLE if the node's address is not known.
         """
         ...
 
     def revive(self, member: int, purpose: str) -> None:
-        """Try a way that has failed again next time, not when its own time has come."""
+        """Reset the backoff of a failed connection, so that the next use reconnects."""
         ...
 
 
 Answers = Callable[[int, AsyncIterator[bytes]], AsyncGenerator[bytes, None]]
-"""From the number of a member, and what it sends, to what it is answered."""
+"""Maps a node's number and its incoming frames to the response frames."""
 
 Write = Callable[[bytes], Awaitable[None]]
 Answer = Callable[[int, str, str, AsyncIterator[bytes], Write], Awaitable[None]]
-"""The other end of a line, until it ends: gets the member's number, the purpose, the member's
-address, what it sends, and what sends it the answers, ACCEPTED first.
+"""Serves the receiving end of a peer stream until the stream ends.
 
-:raises BlixardError: why it ends.
+The arguments are the peer's node number, the purpose, the peer's address, the incoming frames, and
+a function that sends response frames. The first response must be ACCEPTED.
+
+:raises BlixardError: the reason why the stream ends.
 """

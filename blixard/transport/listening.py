@@ -1,4 +1,4 @@
-"""Sockets to listen with, and errors that name their address."""
+"""Binds listening sockets, with errors that name the address."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from blixard.model.errors import BlixardError, Code
 
 
 def tcp_listener(host: str, port: int) -> socket.socket:
-    """A bound TCP socket; `host` is an address or a name, IPv6 included.
+    """Return a bound TCP socket. `host` is a name or an IPv4 or IPv6 address.
 
-    :raises BlixardError: FAILED_PRECONDITION where the address cannot be had.
+    :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
     """
     where = f"{host}:{port}"
     try:
@@ -33,7 +33,7 @@ def tcp_listener(host: str, port: int) -> socket.socket:
 
 
 def bind(listener: socket.socket, address: Any, where: object) -> None:
-    """Bind a socket; errors call the address `where`. :raises BlixardError: as `tcp_listener`."""
+    """Bind a socket. Errors name the address as `where`. Raises as `tcp_listener` does."""
     try:
         listener.bind(address)
     except OSError as error:

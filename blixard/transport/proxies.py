@@ -1,4 +1,4 @@
-"""The address of a caller, who may be behind proxies. Pure."""
+"""Determines the address of a caller that may be behind reverse proxies. Does no I/O."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ FORWARDED_FOR = "x-forwarded-for"
 
 
 class Proxies:
-    """The proxies whose word counts; false where there are none.
+    """The trusted proxies. The object is false if there are none.
 
-    :param networks: where they are, as ``10.0.0.0/24`` or ``10.0.0.5``.
+    :param networks: the proxies' addresses, such as ``10.0.0.0/24`` or ``10.0.0.5``.
     """
 
     def __init__(self, networks: Iterable[str] = ()) -> None:
@@ -21,13 +21,13 @@ class Proxies:
         return bool(self._networks)
 
     def caller(self, peer: str, forwarded_for: Iterable[str]) -> str:
-        """Who called: the nearest on the way that is no such proxy.
+        """Return the caller's address: the nearest hop that is not a trusted proxy.
 
-        Each proxy appends whom it has heard, so what stands before that one is the caller's own
-        text.
+        Each proxy appends the address of its client. Entries before the first untrusted hop were
+        written by the caller and are ignored.
 
-        :param peer: the address that the connection comes from.
-        :param forwarded_for: the values of the headers X-Forwarded-For, in their order.
+        :param peer: the source address of the connection.
+        :param forwarded_for: the values of the X-Forwarded-For headers, in order.
         """
         hops = [hop for value in forwarded_for for hop in value.split(",")]
         nearest = _address(peer)
@@ -41,7 +41,7 @@ class Proxies:
 
 
 def _address(text: str) -> IPv4Address | IPv6Address | None:
-    """The address of a hop. Some proxies add its port; a zone could be any text."""
+    """Parse a hop's address. Drops the port that some proxies add, and the free-form zone."""
     text = text.strip()
     if text.startswith("["):
         text = text[1:].partition("]")[0]

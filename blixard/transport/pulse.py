@@ -1,7 +1,7 @@
-"""Streams that are quiet show that they live: proxies cut a connection on which nothing is said.
+"""Sends keepalive items on idle streams, because proxies close idle connections.
 
-What they say is an item like any other that tells nothing new, so that a client needs to know
-nothing of it. A blank line would be no JSON to the clients that there are.
+A keepalive is an ordinary item without new information, so clients need no special handling. A
+blank line would be invalid JSON for existing clients.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ _STANDINGS = (r.OperationReply, r.ImageTransfersReply)
 
 
 def nothing_new(method: Method, last: Value | None) -> Value | None:
-    """An item that changes nothing for who has had `last`; None where the stream has no such item.
+    """Return an item that is a no-op after `last`, or None if the stream has no such item.
 
-    Those that carry a file or records have none: they do not wait for anything.
+    Streams of file data or records have no such item, but they are never idle.
     """
     if method.reply in _PRINTED:
         return method.reply()
     if getattr(last, "warnings", ()):
-        return None  # they would be shown twice
+        return None  # repeating the item would show its warnings twice
     if "done_bytes" in (fields := method.reply.__struct_fields__) and "data" not in fields:
         return last or method.reply()
     return last if method.reply in _STANDINGS else None
 
 
 class Pulse:
-    """The items of one stream on their way out, and what is said between them. To be closed.
+    """Sends one stream's items, with keepalives in between. Must be closed.
 
-    :param begin: sends the headers, unless they have left.
-    :param write: sends an item. Both raise ConnectionError where the caller is gone.
+    :param begin: sends the headers unless already sent.
+    :param write: sends an item. Both functions raise ConnectionError if the caller is gone.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class Pulse:
         self._beating: asyncio.Task[None] | None = None
 
     def accepted(self) -> None:
-        """The call has passed what every call has to: as Call.accepted."""
+        """Start the keepalives, once the call has passed the common checks (Call.accepted)."""
         if self._beating is None:
             self._beating = asyncio.get_running_loop().create_task(self._beat())
 
@@ -69,7 +69,7 @@ class Pulse:
             self._last, self._said_at = item, self._now()
 
     async def aclose(self) -> None:
-        """Say no more."""
+        """Stop the keepalives."""
         if self._beating is not None:
             self._beating.cancel()
             await asyncio.wait([self._beating])
@@ -77,7 +77,7 @@ class Pulse:
     async def _beat(self) -> None:
         quiet = self._limits.quiet_seconds
         await asyncio.sleep(self._limits.head_seconds)
-        with suppress(ConnectionError):  # the call is cancelled then
+        with suppress(ConnectionError):  # a lost connection cancels the call anyway
             async with self._writing:
                 await self._begin()
             while True:

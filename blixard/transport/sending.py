@@ -1,4 +1,4 @@
-"""A caller's items on their way to the daemon while its replies are read: one task a call."""
+"""Sends a bidirectional call's inputs in a background task while the caller reads replies."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ T = TypeVar("T")
 
 
 class CallEnded(Exception):
-    """Nothing can be sent any more; whoever reads the replies learns why."""
+    """The call accepts no more input. The reader of the replies gets the reason."""
 
 
 class Sender(Generic[T]):
-    """Sends items in a task of its own, until `close`.
+    """Sends items in a separate task until `close` is called.
 
-    :param write: sends one item; returns when there is room for another. :raises CallEnded:
-    :param finish: tells the other side that there are no more. :raises CallEnded:
-    :param abort: ends the call where `inputs` fails, so that whoever reads the replies wakes up
-        and looks at `error`.
+    :param write: sends one item and waits for buffer space. May raise CallEnded.
+    :param finish: signals the end of the input. May raise CallEnded.
+    :param abort: ends the call if `inputs` raises, so that the reader of the replies wakes up and
+        checks `error`.
     :param first: an item to send before `inputs`.
     """
 
@@ -41,7 +41,9 @@ class Sender(Generic[T]):
         self._task = asyncio.get_running_loop().create_task(self._send())
 
     async def close(self) -> None:
-        """Stop sending. :raises Exception: where `abort` failed."""
+        """Stop sending.
+        :raises Exception: if `abort` failed.
+        """
         self._task.cancel()
         (ended,) = await asyncio.gather(self._task, return_exceptions=True)
         if isinstance(ended, Exception):

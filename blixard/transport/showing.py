@@ -1,4 +1,4 @@
-"""Which certificates a listener shows, by a connection on which nothing is believed or sent."""
+"""Fetches a listener's certificate chain without verifying it or sending application data."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ _PROTOCOLS = ["h2", "http/1.1"]
 async def certificates_shown(
     host: str, port: int, seconds: float = SECONDS
 ) -> tuple[list[bytes], str]:
-    """The certificates (DER) of a listener, its own first, and the protocol that it speaks.
+    """Return a listener's certificates (DER, leaf first) and the protocol that ALPN selected.
 
-    :raises BlixardError: UNAVAILABLE where nobody answers in time.
+    :raises BlixardError: UNAVAILABLE if the connection fails or times out.
     """
     context = ssl.create_default_context()
     context.check_hostname = False
@@ -41,7 +41,7 @@ async def certificates_shown(
 def _chain(connection: Any) -> list[bytes]:
     if hasattr(connection, "get_unverified_chain"):
         return list(connection.get_unverified_chain())
-    # Before Python 3.13 it has no public name; those versions do not change any more.
+    # The method is private before Python 3.13, but those versions no longer change.
     return [
         ssl.PEM_cert_to_DER_cert(certificate.public_bytes())
         for certificate in connection._sslobj.get_unverified_chain()

@@ -1,4 +1,4 @@
-"""Connections whose other side may vanish without a word: cut off, or switched off."""
+"""Configures TCP keepalive to detect a peer that is disconnected or powered off."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import socket
 from typing import Any
 
 SILENCE_SECONDS = 30
-"""How long the other host may leave a packet without an answer. Slow handlers are no matter:
-their kernel answers."""
+"""How long the peer may leave a packet unacknowledged. A slow handler does not trigger this
+timeout, because the peer's kernel sends the acknowledgements.
+"""
 _PROBES = 3
 _SETTINGS = {
     "TCP_KEEPIDLE": SILENCE_SECONDS // 2,
@@ -18,15 +19,15 @@ _SETTINGS = {
 
 
 def watch(sock: socket.socket) -> None:
-    """Have the kernel end a connection whose other side has vanished."""
+    """Make the kernel close the connection if the peer vanishes."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _SETTINGS.items():
-        if hasattr(socket, name):  # Linux has them all, clients elsewhere some
+        if hasattr(socket, name):  # Linux has all options; other client platforms only some
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def watched_socket(info: tuple[Any, ...]) -> socket.socket:
-    """A socket for an entry of getaddrinfo."""
+    """Return a socket with keepalive enabled for an entry from getaddrinfo."""
     family, kind, protocol, *_ = info
     sock = socket.socket(family, kind, protocol)
     watch(sock)

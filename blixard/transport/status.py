@@ -1,6 +1,6 @@
-"""One table a wire from error codes to its own status; both are part of the public contract.
+"""Maps error codes to HTTP and gRPC statuses. Both tables are part of the public API.
 
-gRPC statuses are names here: only ``transport.grpc`` knows the library.
+gRPC statuses are given by name, because only `blixard.transport.grpc` imports the library.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ TOO_LONG, TOO_OFTEN = 413, 429
 
 
 class TooLongError(BlixardError):
-    """A request is longer than a wire takes."""
+    """A request exceeds the transport's size limit."""
 
     def __init__(self, message: str) -> None:
         super().__init__(Code.RESOURCE_EXHAUSTED, message)
 
 
 def http_status(error: BlixardError) -> int:
-    """The status of an error. 507 is left for what is full: the others are the caller's to mend."""
+    """Return an error's HTTP status. Size and rate limits get 413 and 429 instead of 507."""
     if isinstance(error, TooLongError):
         return TOO_LONG
     if error.code is Code.RESOURCE_EXHAUSTED and error.retry_after is not None:

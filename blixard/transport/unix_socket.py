@@ -1,10 +1,10 @@
-"""A daemon's Unix socket: made in private, published whole, one owner at a time.
+"""Creates a daemon's Unix socket privately and publishes it atomically, for one owner at a time.
 
-The library that listens binds at `PublishedSocket.staging`, inside a directory that only the
-owner may enter; `publish` gives the socket its mode and group and renames it into place. So
-there is no moment at which anybody else could connect, or at which the path is missing while
-an old daemon's socket is replaced. A lock file beside the socket is held while the daemon
-lives; the kernel drops it when the daemon dies, however it dies.
+The server binds at `PublishedSocket.staging`, inside a directory that only the owner can enter.
+`publish` sets the socket's mode and group and renames the socket into place. No unauthorized user
+can connect in between, and the path is never missing while an old daemon's socket is replaced. The
+daemon holds a lock file next to the socket. The kernel releases the lock when the daemon exits for
+any reason.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ MAX_PATH_BYTES = 107
 
 
 class PublishedSocket:
-    """The owner of the socket at `path`. Every method blocks briefly: call it in a thread.
+    """Ownership of the socket at `path`. All methods block briefly, so call them in a thread.
 
-    :param group: the group that may connect; None keeps the process's own.
+    :param group: the group that may connect. None keeps the process's group.
     """
 
     def __init__(self, path: str | Path, *, group: str | None = None) -> None:
@@ -46,11 +46,11 @@ class PublishedSocket:
         return self._private / "s"
 
     def claim(self) -> None:
-        """Become the owner of the path and clear what a dead owner left.
+        """Take ownership of the path and remove what a dead owner left behind.
 
-        :raises BlixardError: FAILED_PRECONDITION where another daemon owns the path, the
-            directory is open to everybody, or the group does not exist; INVALID_ARGUMENT for
-            a path that is too long; PERMISSION_DENIED where the directory may not be written.
+        :raises BlixardError: FAILED_PRECONDITION if another daemon owns the path, the directory is
+            world-writable, or the group does not exist; INVALID_ARGUMENT if the path is too long;
+            PERMISSION_DENIED if the directory is not writable.
         """
         if len(os.fsencode(self.staging)) > MAX_PATH_BYTES:
             raise BlixardError(
@@ -87,7 +87,7 @@ class PublishedSocket:
             raise _refused(self.path, error) from error
 
     def release(self) -> None:
-        """Take the socket away and give the path up. Harmless when repeated."""
+        """Remove the socket and release the path. Idempotent."""
         if self._lock is None:
             return
         shutil.rmtree(self._private, ignore_errors=True)
@@ -115,8 +115,8 @@ class PublishedSocket:
         try:
             folder.mkdir(mode=0o700, parents=True)
         except FileExistsError:
-            # An existing directory belongs to whoever made it (systemd's RuntimeDirectory, a
-            # person) and keeps its mode, unless anybody could replace the socket in it.
+            # An existing directory (from systemd's RuntimeDirectory or an administrator) keeps its
+            # owner and mode. The directory is rejected if any user could replace the socket.
             if folder.stat().st_mode & stat.S_IWOTH:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
@@ -147,8 +147,8 @@ class PublishedSocket:
                     Code.FAILED_PRECONDITION,
                     f"{self.path} exists and is not a socket: move it away",
                 )
-            # Whoever listens without our lock is not to be pushed aside either.
-            # Only a refusal proves it dead: one that is merely slow times out.
+            # Do not replace a listener that runs without the lock. Only a refused connection proves
+            # that the listener is dead; a slow listener times out.
             if not isinstance(probe(str(self.path)), ConnectionRefusedError | FileNotFoundError):
                 raise _taken(self.path)
         # A dead daemon's socket stays until the rename replaces it.

@@ -1,4 +1,4 @@
-"""Why a daemon cannot be reached, said in the same words on every wire."""
+"""Errors for an unreachable daemon, worded identically for all transports."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Unreachable(BlixardError):
-    """The wire's own failure: the daemon did not say this, and may have begun the call or not."""
+    """A transport failure, not an error from the daemon. The call may or may not have started."""
 
 
 class NotSent(Unreachable):
-    """Likewise, and the call has surely not begun: there was no connection to send it on."""
+    """A transport failure before the call was sent, so the call has certainly not started."""
 
 
 def unreachable(address: str, error: BaseException) -> Unreachable:
-    """The error for a connection that could not be made or was lost."""
+    """Return the error for a connection that failed or was lost."""
     if isinstance(error, PermissionError):
         return Unreachable(
             Code.PERMISSION_DENIED,
@@ -27,14 +27,14 @@ def unreachable(address: str, error: BaseException) -> Unreachable:
 
 
 def unavailable(address: str, reason: str) -> Unreachable:
-    """UNAVAILABLE, naming the address and what to look at."""
+    """Return an UNAVAILABLE error that names the address and suggests what to check."""
     return Unreachable(
         Code.UNAVAILABLE, f"cannot reach {address}: {reason}; is blixardd running there?"
     )
 
 
 def probe(path: str) -> OSError | None:
-    """What connecting to a Unix socket answers. Blocks briefly: call in a thread."""
+    """Connect to a Unix socket and return the error, or None. Blocks briefly; use a thread."""
     with socket.socket(socket.AF_UNIX) as client:
         client.settimeout(1.0)
         try:

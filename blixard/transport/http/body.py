@@ -1,4 +1,4 @@
-"""Reading what a client sends: bounded in size and time, and only when somebody wants it."""
+"""Reads HTTP request bodies on demand, with size and time limits."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ _AS_IT_IS = (
 
 
 async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
-    """The whole body of a call that is no upload.
+    """Read the complete body of a call that is not an upload.
 
-    :raises BlixardError: RESOURCE_EXHAUSTED where it is too long, as `read_upload` otherwise.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the body is too long; otherwise as `read_upload`.
     """
     if (request.content_length or 0) > limits.max_request_bytes:
         raise _too_long(limits)
     if request.content.is_eof() and request.content.exception() is None:
         # Most bodies come with their headers, and need no timer.
-        whole = request.content.read_nowait()
-        if len(whole) > limits.max_request_bytes:
+        body = request.content.read_nowait()
+        if len(body) > limits.max_request_bytes:
             raise _too_long(limits)
-        return whole
+        return body
     data = bytearray()
     loop = asyncio.get_running_loop()
     until = loop.time() + limits.read_seconds
-    # One deadline for all of it: a request body is small, and dripping it byte by byte would
-    # otherwise hold the connection for ever.
+    # One deadline covers the complete body. The body is small, and a client that sends it byte by
+    # byte could otherwise hold the connection indefinitely.
     async for part in _parts(request, limits, lambda: until):
         data += part
         if len(data) > limits.max_request_bytes:
@@ -50,29 +50,29 @@ async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
 def read_upload(
     request: web.BaseRequest, limits: Limits, *, binary: bool
 ) -> AsyncGenerator[bytes, None]:
-    """The body of an upload as it arrives; the client is held back while nobody reads.
+    """Yield an upload's body as it arrives, with backpressure on the client.
 
-    The first read asks a client that waits (``Expect: 100-continue``) for the body.
+    The first read sends ``100 Continue`` to a client that sent ``Expect: 100-continue``.
 
-    :param binary: it is a disk or an archive, and nothing else shows whether it came whole.
-    :raises BlixardError: DEADLINE_EXCEEDED where the client stalls, INVALID_ARGUMENT for a
-        broken encoding or a form, UNAVAILABLE where the connection is lost.
+    :param binary: the body is a disk or an archive, and no hash or size is given to verify it.
+    :raises BlixardError: DEADLINE_EXCEEDED if the client stalls; INVALID_ARGUMENT for a broken
+        encoding or a form; UNAVAILABLE if the connection is lost.
     """
-    said = request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
-    if said.startswith("multipart/"):
-        raise invalid("Content-Type", f"the body is a form ({said[:40]}): {_AS_IT_IS}")
+    content_type = request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
+    if content_type.startswith("multipart/"):
+        raise invalid("Content-Type", f"the body is a form ({content_type[:40]}): {_AS_IT_IS}")
     loop = asyncio.get_running_loop()
     parts = _parts(request, limits, lambda: loop.time() + limits.read_seconds)
-    return _unless_text(parts, said) if binary and said in _TEXTS else parts
+    return _unless_text(parts, content_type) if binary and content_type in _TEXTS else parts
 
 
 async def _unless_text(
     parts: AsyncGenerator[bytes, None], said: str
 ) -> AsyncGenerator[bytes, None]:
-    """A body that calls itself a form, unless it is one.
+    """Yield a body with a text content type, and fail at the end if it really is text.
 
-    curl calls it so for --data-binary, which sends the file, and for -d, which drops its zero bytes
-    and line ends. There is no disk and no archive without a zero byte.
+    curl uses the form content type both for --data-binary, which sends the file intact, and for -d,
+    which drops zero bytes and line ends. Every disk and archive contains a zero byte.
     """
     zero = False
     async with aclosing(parts):
@@ -84,7 +84,7 @@ async def _unless_text(
 
 
 def is_unread(request: web.BaseRequest) -> bool:
-    """Whether some of the body has yet to come."""
+    """Return whether part of the body has not arrived yet."""
     return request.body_exists and not request.content.is_eof()
 
 

@@ -1,4 +1,4 @@
-"""The HTTP wire's client: an Endpoint over a Unix socket or HTTPS."""
+"""The HTTP client: an Endpoint over a Unix socket or HTTPS."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _READ_BUFFER_BYTES = MIB // 4
 
 
 class HttpClient:
-    """An Endpoint. Make one with `unix`, `tls` or `through`; it connects when it is first used."""
+    """An Endpoint, created with `unix`, `tls` or `through`. Connects on first use."""
 
     def __init__(
         self,
@@ -57,12 +57,12 @@ class HttpClient:
 
     @classmethod
     def unix(cls, path: str | Path, *, caller: str = "") -> HttpClient:
-        """A client of the daemon that listens on a Unix socket."""
+        """Return a client for the daemon that listens on a Unix socket."""
         return cls("http://localhost", f"unix:{path}", socket_path=str(path), caller=caller)
 
     @classmethod
     def through(cls, dialler: Dialler, address: str, *, caller: str = "") -> HttpClient:
-        """A client over the dialler's connections to a Unix socket; closes the dialler."""
+        """Return a client that reaches a Unix socket through `dialler`, and owns the dialler."""
         return cls("http://localhost", address, dialler=dialler, caller=caller)
 
     @classmethod
@@ -75,9 +75,9 @@ class HttpClient:
         ca: str | Path | ssl.SSLContext,
         caller: str = "",
     ) -> HttpClient:
-        """A client over HTTPS. `ca` is a PEM file of the cluster's CA, or a context.
+        """Return an HTTPS client. `ca` is a PEM file with the cluster's CA, or a context.
 
-        :raises BlixardError: FAILED_PRECONDITION where the file holds no certificates.
+        :raises BlixardError: FAILED_PRECONDITION if the file holds no certificates.
         """
         context = ca if isinstance(ca, ssl.SSLContext) else _context(ca)
         where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
@@ -90,7 +90,7 @@ class HttpClient:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """As Endpoint.unary."""
@@ -107,7 +107,7 @@ class HttpClient:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """As Endpoint.stream."""
@@ -120,7 +120,7 @@ class HttpClient:
         )
         async with aclosing(source) as items:
             while True:
-                # Around each wait alone: across the yield it would strike the consumer.
+                # Time each wait separately: a timeout across the yield would cancel the consumer.
                 async with _until(method, until):
                     item = await anext(items, None)
                 if item is None:
@@ -183,7 +183,7 @@ class HttpClient:
         seconds: float | None,
         body: AsyncIterator[bytes] | None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """A successful reply, its body still to be read."""
+        """Send the request and yield a successful response whose body is still unread."""
         check_integers(request)
         upload = None if body is None else _Upload(body)
         try:
@@ -228,7 +228,7 @@ class HttpClient:
         return self._connected().post(url, data=upload, headers=headers, expect100=True)
 
     def _headers(self, request_id: str, seconds: float | None) -> dict[str, str]:
-        # On this host, to compress costs more time than it saves.
+        # On a local socket, compression costs more time than it saves.
         headers = {"Accept-Encoding": "identity"} if self._socket_path else {}
         if self._token:
             headers["Authorization"] = f"Bearer {self._token}"
@@ -246,7 +246,7 @@ class HttpClient:
     async def _refused_upgrade(
         self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
-        """Raise the daemon's error where it changes no protocols: aiohttp would drop it."""
+        """Raise the daemon's error if it refuses a WebSocket upgrade. aiohttp would drop it."""
         reply = await handler(request)
         if "Upgrade" in request.headers and reply.status != HTTPStatus.SWITCHING_PROTOCOLS:
             data = await reply.read()
@@ -272,7 +272,7 @@ class HttpClient:
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),
-                # A call may take as long as its own deadline says.
+                # No total timeout: each call has its own deadline.
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_SECONDS),
                 read_bufsize=_READ_BUFFER_BYTES,
                 trust_env=False,
@@ -288,7 +288,7 @@ class HttpClient:
 
 
 class _Upload:
-    """A body to send that remembers its own error, which aiohttp would bury."""
+    """Wraps an upload's body and keeps its exception, which aiohttp would hide."""
 
     def __init__(self, body: AsyncIterator[bytes]) -> None:
         self._body = body
@@ -304,7 +304,7 @@ class _Upload:
 
 
 async def _lines(content: aiohttp.StreamReader) -> AsyncGenerator[bytes, None]:
-    """Whole lines, however long; StreamReader's own readline refuses long ones."""
+    """Yield complete lines of any length. StreamReader's readline rejects long lines."""
     rest: list[bytes] = []
     async for part in content.iter_any():
         first, *others = part.split(b"\n")
@@ -313,7 +313,7 @@ async def _lines(content: aiohttp.StreamReader) -> AsyncGenerator[bytes, None]:
             yield b"".join(rest)
             rest = [other]
     if last := b"".join(rest):
-        # Whoever wrote this is not our server: the decoder says so.
+        # blixardd always ends a line with a newline. The decoder reports invalid data.
         yield last
 
 

@@ -1,4 +1,4 @@
-"""JSON of the HTTP wire: strict decoding with field paths, and the error object."""
+"""JSON codec for HTTP: strict decoding with field paths in errors, and the error object."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _EXPECTED = re.compile(r"^Expected `(?P<right>[^`]+)`, got `(?P<wrong>[^`]+)`$")
 
 
 class ErrorBody(msgspec.Struct, frozen=True, kw_only=True):
-    """What ``error`` holds. `code` is a value of Code."""
+    """The content of ``error``. `code` is a value of Code."""
 
     code: str
     message: str
@@ -39,13 +39,13 @@ class ErrorBody(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ErrorReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The body of every reply that is not a success, and a broken stream's last line."""
+    """The body of every error response, and the last line of a failed stream."""
 
     error: ErrorBody
 
 
 def encode_error(error: BlixardError) -> bytes:
-    """The JSON error object of an error."""
+    """Encode an error as the JSON error object."""
     return msgspec.json.encode(
         ErrorReply(
             error=ErrorBody(
@@ -59,9 +59,9 @@ def encode_error(error: BlixardError) -> bytes:
 
 
 def decode_error(data: bytes) -> BlixardError | None:
-    """The error of a JSON error object, or None where the bytes are none.
+    """Decode a JSON error object. Return None if `data` is not an error object.
 
-    A code that this version does not know becomes INTERNAL: nobody can act on it.
+    A code that this version does not know becomes INTERNAL, because no caller can act on it.
     """
     try:
         body = msgspec.json.decode(data, type=ErrorReply).error
@@ -77,15 +77,15 @@ def decode_error(data: bytes) -> BlixardError | None:
 
 
 def decode_request(cls: type[V], data: bytes) -> V:
-    """The request Struct of a JSON object; no bytes at all mean ``{}``.
+    """Decode a request from a JSON object. An empty body means ``{}``.
 
-    :raises BlixardError: INVALID_ARGUMENT with the dotted path of the field that is wrong.
+    :raises BlixardError: INVALID_ARGUMENT with the dotted path of the invalid field.
     """
     data = json_text.as_utf8(data)
     try:
         request = msgspec.json.decode(data.strip() or b"{}", type=cls)
     except msgspec.ValidationError as error:
-        if data.strip() == b"null":  # what clients in Go send for no request
+        if data.strip() == b"null":  # Go clients send this for an empty request
             return cls()
         raise _wrong_field(cls, str(error)) from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -97,9 +97,9 @@ def decode_request(cls: type[V], data: bytes) -> V:
 
 
 def decode_reply(cls: type[V], data: bytes) -> V:
-    """The reply Struct of a JSON object; fields that this version does not know are left out.
+    """Decode a reply from a JSON object, ignoring fields that this version does not know.
 
-    :raises BlixardError: INTERNAL where the bytes are no such reply.
+    :raises BlixardError: INTERNAL if `data` is not such a reply.
     """
     try:
         return msgspec.json.decode(data, type=cls)
@@ -107,7 +107,7 @@ def decode_reply(cls: type[V], data: bytes) -> V:
         if not isinstance(error, msgspec.ValidationError):
             raise _no_reply(cls) from error
     try:
-        # A newer daemon's reply: protobuf drops unknown fields by itself, JSON must be pruned.
+        # A newer daemon's reply. Unlike with protobuf, unknown fields must be removed explicitly.
         return msgspec.convert(_known(cls, msgspec.json.decode(data)), cls)
     except (msgspec.ValidationError, RecursionError) as error:
         raise _no_reply(cls) from error
@@ -120,7 +120,7 @@ def _no_reply(cls: type[Value]) -> BlixardError:
 
 
 def _known(hint: Any, item: Any) -> Any:
-    """`item` without the object fields that the class `hint` does not have."""
+    """Return `item` without the object fields that the class `hint` does not have."""
     hint = _plain(hint)
     if typing.get_origin(hint) is tuple and isinstance(item, list):
         return [_known(typing.get_args(hint)[0], element) for element in item]
@@ -133,30 +133,30 @@ def _known(hint: Any, item: Any) -> Any:
 def _wrong_field(cls: type[Value], text: str) -> BlixardError:
     at = _AT.match(text)
     path = at["path"].lstrip(".") if at else ""
-    said = at["said"] if at else text
+    problem = at["said"] if at else text
     hint = _type_at(cls, path)
     if hint is None:
-        # A caller's own text ends like a path of msgspec's, and nothing follows it: no path.
-        path, said, hint = "", text, cls
-    if unknown := _UNKNOWN.match(said):
+        # The caller's own text only resembles a msgspec path suffix: there is no real path.
+        path, problem, hint = "", text, cls
+    if unknown := _UNKNOWN.match(problem):
         name = unknown["name"][:100]
         fields = ", ".join(hint.__struct_fields__) if issubclass(hint, Value) else ""
         right = f"the fields are {fields}" if fields else f"{hint.__name__} has no fields"
         return invalid(f"{path}.{name}" if path else name, f"unknown field: {right}")
     members = ", ".join(m.value for m in hint) if issubclass(hint, Enum) else ""
-    if expected := _EXPECTED.match(said):
-        # msgspec calls an enum by the type of its values.
+    if expected := _EXPECTED.match(problem):
+        # msgspec names an enum by the type of its values.
         right = f"one of {members}" if members else expected["right"]
         return invalid(path, f"expected {right}, got {expected['wrong']}")
-    if no_member := _NO_MEMBER.match(said):
-        # msgspec repeats the whole value, which may be as long as the body.
+    if no_member := _NO_MEMBER.match(problem):
+        # msgspec repeats the complete value, which may be as long as the body.
         value = shown(no_member["value"])
         return invalid(path, f"Invalid enum value {value}: expected one of {members}")
-    return invalid(path, said)
+    return invalid(path, problem)
 
 
 def _type_at(cls: type, path: str) -> type | None:
-    """The class that a path like ``spec.nics[1].mac`` leads to; None where it leads nowhere."""
+    """Return the class at a path like ``spec.nics[1].mac``, or None for an invalid path."""
     here: Any = cls
     for step in re.findall(r"\[[^\]]*\]|[^.\[\]]+", path):
         here = _plain(here)
@@ -175,7 +175,7 @@ def _type_at(cls: type, path: str) -> type | None:
 
 
 def _plain(hint: Any) -> Any:
-    """A hint without its ``| None`` or ``| UnsetType``."""
+    """Return a type hint without its ``| None`` or ``| UnsetType``."""
     if isinstance(hint, types.UnionType):
         absent = (types.NoneType, msgspec.UnsetType)
         (hint,) = (arm for arm in hint.__args__ if arm not in absent)

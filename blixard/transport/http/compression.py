@@ -1,4 +1,4 @@
-"""gzip for whole replies, where the client asks for it (RFC 9110, 12.5.3)."""
+"""Compresses non-streaming responses with gzip if the client accepts it (RFC 9110, 12.5.3)."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ import gzip
 from aiohttp import web
 
 FROM_BYTES = 4096
-"""Shorter replies fit into a few packets as they are."""
+"""Minimum size to compress. Shorter responses fit into a few packets anyway."""
 
 _IN_THREAD_FROM_BYTES = 64 * 1024
-# JSON repeats its names so often that the fastest level gains nearly all there is.
+# JSON keys repeat so often that the fastest level achieves nearly the best ratio.
 _LEVEL = 1
 
 
 async def compress(request: web.BaseRequest, reply: web.Response, body: bytes) -> None:
-    """Give a reply its body in gzip, if the client takes that."""
+    """Replace the response body with its gzip form if the client accepts gzip."""
     reply.headers["Vary"] = "Accept-Encoding"
     if not takes_gzip(request.headers.get("Accept-Encoding", "")):
         return
@@ -28,7 +28,7 @@ async def compress(request: web.BaseRequest, reply: web.Response, body: bytes) -
 
 
 def takes_gzip(accept_encoding: str) -> bool:
-    """Whether the header names gzip with a weight above 0."""
+    """Return whether the header lists gzip with a weight above 0."""
     for offer in accept_encoding.lower().replace(" ", "").split(","):
         name, _, weight = offer.partition(";q=")
         if name == "gzip":

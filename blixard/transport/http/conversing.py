@@ -1,4 +1,4 @@
-"""The client's side of a bidirectional call: items out and replies in over one WebSocket."""
+"""The client side of a bidirectional call: sends items and reads replies over a WebSocket."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from blixard.transport.http.codec import decode_error
 from blixard.transport.integers import check_integers
 from blixard.transport.sending import CallEnded, Sender
 
-# No reply has a field of that name, so no item of a stream starts so.
+# No reply type has a field named `error`, so no stream item starts with this prefix.
 ERROR_LINE = b'{"error":'
-# A call that is given up is cut: the daemon need not agree.
+# An abandoned call is closed without waiting for the daemon's close frame.
 FAREWELL_SECONDS = 0.0
 
 
 class InputsFailed(Exception):
-    """Carries an error of the caller's own items past those of the connection."""
+    """Wraps an exception from the caller's inputs, to distinguish it from connection errors."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(str(error))
@@ -30,11 +30,11 @@ class InputsFailed(Exception):
 async def replies(
     websocket: aiohttp.ClientWebSocketResponse, inputs: AsyncIterator[Value]
 ) -> AsyncGenerator[bytes, None]:
-    """The daemon's items, while `inputs` are sent beside it.
+    """Yield the daemon's items while sending `inputs` concurrently.
 
-    :raises BlixardError: the daemon's.
-    :raises InputsFailed: where `inputs` did.
-    :raises ClientError: where the connection was lost before the daemon had ended the call.
+    :raises BlixardError: the daemon's error.
+    :raises InputsFailed: if `inputs` raised an exception.
+    :raises ClientError: if the connection was lost before the daemon ended the call.
     """
     sender = _sender(websocket, inputs)
     try:

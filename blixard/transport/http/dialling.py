@@ -1,4 +1,4 @@
-"""HTTP over connections that somebody else makes: through SSH, for one."""
+"""Runs HTTP over connections that a custom dialler makes, for example through SSH."""
 
 from __future__ import annotations
 
@@ -18,20 +18,22 @@ class Dialler(Protocol):
     """Makes connections to one daemon."""
 
     async def connect(self) -> socket.socket:
-        """A connected socket, which the caller closes. :raises BlixardError: why there is none."""
+        """Return a connected socket, which the caller closes.
+        :raises BlixardError: on failure.
+        """
         ...
 
     def lost(self, reason: str) -> BlixardError:
-        """The error of a connection that broke, for the reason that its user saw."""
+        """Return the error for a broken connection, given the reason that the client saw."""
         ...
 
     async def close(self) -> None:
-        """Give up what the connections went through."""
+        """Release the underlying resources, such as an SSH session."""
         ...
 
 
 class DiallingConnector(aiohttp.BaseConnector):
-    """aiohttp's pool of connections, over a Dialler."""
+    """An aiohttp connection pool that connects through a Dialler."""
 
     def __init__(self, dialler: Dialler, *, keepalive_seconds: float) -> None:
         super().__init__(limit=0, keepalive_timeout=keepalive_seconds)
@@ -41,7 +43,7 @@ class DiallingConnector(aiohttp.BaseConnector):
         self,
         req: aiohttp.ClientRequest,
         traces: list[Trace],
-        timeout: aiohttp.ClientTimeout,  # noqa: ASYNC109 - aiohttp's word
+        timeout: aiohttp.ClientTimeout,  # noqa: ASYNC109 - named by aiohttp
     ) -> ResponseHandler:
         sock = await self._dialler.connect()
         _, protocol = await self._loop.create_unix_connection(self._factory, sock=sock)

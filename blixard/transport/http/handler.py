@@ -1,4 +1,4 @@
-"""One HTTP request: who asks, which method, decode, dispatch, reply."""
+"""Serves one HTTP request: authenticates, routes, decodes, dispatches and responds."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ from blixard.transport.pulse import Pulse
 WIRE = "http"
 _PEERCRED = struct.Struct("3i")  # struct ucred: pid, uid, gid; unix(7), SO_PEERCRED
 _UNCOUNTED = frozenset({"/health", "/ready", "/metrics"})
-"""Who watches a node must not take it for dead because the same token is busy."""
+"""Paths exempt from rate limits, so that a busy token cannot make a node look down."""
 
 
 class Handler:
-    """What an HTTP server does with one request, whatever it listens on."""
+    """Serves HTTP requests, independently of the kind of listener."""
 
     def __init__(
         self, dispatcher: Dispatcher, *, observer: Observer, limits: Limits, proxies: Proxies
@@ -63,12 +63,12 @@ class Handler:
         }
 
     async def answer(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer one request; the handler is cancelled when its client hangs up."""
+        """Serve one request. The handler is cancelled if the client disconnects."""
         try:
             with observed(self._observer, WIRE, self._key(request)) as outcome:
                 reply = await self._serve(request, outcome)
             if isinstance(reply, web.WebSocketResponse):
-                await reply.close()  # the call is over; that the client hangs up now is in order
+                await reply.close()  # after the call is recorded, so a disconnect is no error
             return reply
         except BlixardError as error:
             return await send(request, failure(error), self._limits)
@@ -87,20 +87,20 @@ class Handler:
         if method.kind is Kind.BIDIRECTIONAL:
             return await self._bidirectional(request, method, principal, outcome)
         if method.kind is Kind.UPLOAD:
-            asked = _in_address(request, method)
-            body = read_upload(request, self._limits, binary=_unchecked_disk(method, asked))
+            message = _in_address(request, method)
+            body = read_upload(request, self._limits, binary=_unchecked_disk(method, message))
             async with aclosing(body):
-                call = self._call(request, method, principal, asked, body)
+                call = self._call(request, method, principal, message, body)
                 return await self._unary(request, call, repeated_keys.warning(_address(request)))
         data = await read_request(request, self._limits)
-        asked, warning = decode_request(method.request, data), repeated_keys.warning(data)
+        message, warning = decode_request(method.request, data), repeated_keys.warning(data)
         if method.kind is Kind.SERVER_STREAM:
             lines = LineStream(request, self._limits, _warned(warning))
-            return await self._stream(request, method, principal, asked, outcome, lines)
-        return await self._unary(request, self._call(request, method, principal, asked), warning)
+            return await self._stream(request, method, principal, message, outcome, lines)
+        return await self._unary(request, self._call(request, method, principal, message), warning)
 
     async def _page(self, request: web.BaseRequest) -> web.Response:
-        """The reply of what is no method."""
+        """Return the response for a path that is not an API method."""
         principal = self._identify(request, counted=request.path not in _UNCOUNTED)
         if request.path == tickets.PATH:
             return await self._ticket(request, principal)
@@ -129,7 +129,7 @@ class Handler:
         certificate = None if authorization or tls is None else tls.getpeercert(binary_form=True)
         if certificate:
             if "Origin" in request.headers:
-                # A browser shows the certificate for whatever page asks, also one of a stranger's.
+                # A browser presents its certificate for any page, including a hostile one.
                 raise BlixardError(
                     Code.PERMISSION_DENIED, "web pages do not call by a certificate: send a token"
                 )
@@ -138,7 +138,7 @@ class Handler:
 
     def _route(self, request: web.BaseRequest) -> Method:
         method = find_method(request.path.removeprefix(PREFIX))
-        verb = "GET" if method.kind is Kind.BIDIRECTIONAL else "POST"  # RFC 6455 wants GET
+        verb = "GET" if method.kind is Kind.BIDIRECTIONAL else "POST"  # RFC 6455 requires GET
         if request.method != verb:
             raise WrongVerbError(request.path, verb)
         if request.headers.get("Content-Encoding", "identity").lower() != "identity":
@@ -210,7 +210,7 @@ class Handler:
     async def _by_ticket(
         self, request: web.BaseRequest, ticket: str, outcome: Outcome
     ) -> web.StreamResponse:
-        """A browser's call. Until its ticket is found good, it is told nothing of methods."""
+        """Serve a browser's call. The ticket is verified before the call is dispatched."""
         key = request.path.removeprefix(PREFIX)
         if key not in tickets.OPENED:
             raise BlixardError(Code.UNAUTHENTICATED, f"a ticket opens {', '.join(tickets.OPENED)}")
@@ -224,9 +224,9 @@ class Handler:
     ) -> web.StreamResponse:
         conversation = Conversation(request, self._limits)
         conversation.check()
-        asked = _in_address(request, method)
+        message = _in_address(request, method)
         async with aclosing(conversation.inputs(method)) as inputs:
-            call = self._call(request, method, principal, asked, inputs=inputs)
+            call = self._call(request, method, principal, message, inputs=inputs)
             async with conversation.open():
                 try:
                     async with aclosing(run_stream(self._dispatcher, call)) as items:
@@ -264,7 +264,7 @@ class Handler:
 
 
 def _in_address(request: web.BaseRequest, method: Method) -> Value:
-    """The request of a call whose body is something else."""
+    """Decode the request from the query string, for a call whose body carries other data."""
     return decode_request(method.request, _address(request))
 
 
@@ -277,9 +277,9 @@ def _warned(warning: str) -> dict[str, str]:
 
 
 def _unchecked_disk(method: Method, asked: Value) -> bool:
-    """Whether an upload is no file for a guest, and says neither its hash nor its length."""
-    said = getattr(asked, "sha256", "") or getattr(asked, "size_bytes", 0)
-    return method.permission != "vm.exec" and not said
+    """Return whether an upload is not a guest file and states neither its hash nor its size."""
+    hash_or_size = getattr(asked, "sha256", "") or getattr(asked, "size_bytes", 0)
+    return method.permission != "vm.exec" and not hash_or_size
 
 
 def _timeout(text: str | None) -> float | None:

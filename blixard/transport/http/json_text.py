@@ -1,4 +1,4 @@
-"""JSON bodies as programs save them: their encodings, and the place of what is no JSON."""
+"""Normalizes the text encoding of JSON bodies and locates syntax errors."""
 
 from __future__ import annotations
 
@@ -11,25 +11,28 @@ _BYTE = re.compile(r" \(byte (\d+)\)$")
 
 
 def as_utf8(data: bytes) -> bytes:
-    """A body in UTF-8 without a byte order mark. PowerShell writes one, or UTF-16.
+    """Convert a body to UTF-8 without a byte order mark. PowerShell writes a BOM or UTF-16.
 
-    :raises BlixardError: INVALID_ARGUMENT where it is no text.
+    :raises BlixardError: INVALID_ARGUMENT if the body is not text.
     """
-    if data.startswith(b'{"'):  # nearly all: they are spared a copy
+    if data.startswith(b'{"'):  # the common case, which needs no copy
         return data
     return _text(data).encode()
 
 
 def not_json(data: bytes, error: Exception) -> BlixardError:
-    """What is wrong with a body of `as_utf8`, which msgspec was given stripped, and where."""
-    text, said = _text(data), str(error)
-    if found := _BYTE.search(said):
+    """Return an error with line and column for invalid JSON.
+
+    `data` is the result of `as_utf8`. `error` is from msgspec, which parsed `data.strip()`.
+    """
+    text, message = _text(data), str(error)
+    if found := _BYTE.search(message):
         byte = int(found[1]) + len(data) - len(data.lstrip())
         offset = len(data[:byte].decode(errors="ignore"))
         odd = saved_text.lookalike(text[offset : offset + 1])
-        problem = f"this is {odd}" if odd else said[: found.start()]
+        problem = f"this is {odd}" if odd else message[: found.start()]
     else:
-        offset, problem = len(text.rstrip()), said
+        offset, problem = len(text.rstrip()), message
     line, column = saved_text.place(text, offset)
     return BlixardError(
         Code.INVALID_ARGUMENT, f"the body is not JSON: line {line}, column {column}: {problem}"

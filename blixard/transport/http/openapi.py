@@ -1,4 +1,4 @@
-"""The OpenAPI 3.1 document of the HTTP wire, made from the method table and the Structs.
+"""Generates the HTTP API's OpenAPI 3.1 document from the method table and the Structs.
 
 ``GET /openapi.json`` serves it; docs/openapi.json is a copy, which scripts/write-generated writes.
 """
@@ -58,12 +58,12 @@ _ACRONYMS = {"Vm": "VM", "Vms": "VMs"}
 
 @cache
 def encoded() -> bytes:
-    """The document as JSON text, indented. Reads the schema's files at the first call."""
+    """Return the document as indented JSON. The first call reads the schema files."""
     return json.dumps(document(), indent=2, ensure_ascii=False).encode() + b"\n"
 
 
 def document() -> Json:
-    """The whole document. Its version is the API's, which outlives those of the daemon."""
+    """Return the document. Its version is the API version, not the daemon version."""
     schemas = components((m.request for m in METHODS), (m.reply for m in METHODS), RULES, ALWAYS)
     methods = {PREFIX + m.key: {_verb(m): _operation(m, schemas)} for m in METHODS}
     return {
@@ -99,7 +99,7 @@ def document() -> Json:
 
 
 def summary(method: Method) -> str:
-    """A method's name as words: ``Create VM``."""
+    """Return a method's name as words, such as ``Create VM``."""
     first, *others = _WORDS.findall(method.name)
     return " ".join([first, *(_ACRONYMS.get(word, word.lower()) for word in others)])
 
@@ -138,7 +138,10 @@ def _json(schema: Json) -> Json:
 
 
 def _in_address(method: Method) -> Json:
-    """A text, not `content`: generators leave that out, or write the object in a way of theirs."""
+    """Describe the `request` query parameter as a string.
+
+    Client generators ignore a parameter with `content`, or serialize the object in their own way.
+    """
     name = method.request.__name__
     return {
         "name": "request",
@@ -154,7 +157,7 @@ def _verb(method: Method) -> str:
 
 
 def _upgrade(method: Method) -> Json:
-    """The replies to a WebSocket handshake (RFC 6455); its messages are out of OpenAPI's reach."""
+    """Describe the responses to a WebSocket handshake. OpenAPI cannot describe the messages."""
     text = (
         f"A WebSocket: each message is a JSON object, {method.request.__name__} from the caller "
         f"(`request` is the first), {method.reply.__name__} from the daemon."
@@ -166,7 +169,7 @@ def _success(method: Method) -> Json:
     name = method.reply.__name__
     if method.kind is not Kind.SERVER_STREAM:
         return {"description": "Done.", "content": _json(reference(name))}
-    # The schema is that of the whole body; OpenAPI has a word for a line's from 3.2 on.
+    # The schema describes the complete body. A schema per line needs OpenAPI 3.2.
     line = {"anyOf": [reference(name), reference("ErrorReply")]}
     return {
         "description": f"A stream of JSON objects, one {name} a line. A stream that fails after it "
@@ -209,13 +212,13 @@ def _page_schemas() -> Json:
         return {"type": "object", "required": list(properties), "properties": properties}
 
     text = {"type": "string"}
-    asked = whole(
+    ticket_request = whole(
         method=with_keywords(text, {"enum": list(tickets.OPENED)}),
         name=with_keywords(text, VM_NAME.keywords),
     )
     return {
         "PageStatus": whole(status={**text, "enum": ["alive", "ready"]}),
-        "TicketRequest": {**asked, "additionalProperties": False},
+        "TicketRequest": {**ticket_request, "additionalProperties": False},
         "TicketReply": whole(
             ticket={**text, "description": f"The subprotocol after `{tickets.SUBPROTOCOL}`."},
             seconds={"type": "integer", "description": "For how long it is good."},

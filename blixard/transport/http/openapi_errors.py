@@ -1,4 +1,4 @@
-"""The errors in the OpenAPI document: one schema for all, so that a client has one class."""
+"""The error responses of the OpenAPI document. One schema gives clients one error class."""
 
 from __future__ import annotations
 
@@ -75,17 +75,17 @@ SCHEMAS: Json = {
 
 
 def responses() -> Json:
-    """The components that `errors` refers to."""
+    """Return the response components to which `errors` refers."""
     return {f"Error{status}": _response(status) for status in STATUSES}
 
 
 def errors(*statuses: int) -> Json:
-    """An operation's responses of these statuses; without any, of all."""
+    """Return an operation's error responses for these statuses, by default for all."""
     return {str(s): {"$ref": f"#/components/responses/Error{s}"} for s in statuses or STATUSES}
 
 
 def refusal(text: str) -> Json:
-    """A response with an error object."""
+    """Return a response that contains an error object."""
     return {"description": text, "content": {JSON: {"schema": reference("ErrorReply")}}}
 
 

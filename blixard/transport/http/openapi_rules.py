@@ -1,7 +1,7 @@
-"""What validation asks of each request field, for the description of the API.
+"""Collects the validation rules of request fields for the OpenAPI document.
 
-The tables are those that requests are checked by. Rules over several fields, and limits in bytes
-(a schema counts characters), are left to the daemon, which answers 400.
+The tables are the same that validate requests. Rules that span fields, and limits in bytes (a
+schema counts characters), are checked only by the daemon, which responds with 400.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     **{request.__name__: rules for request, rules in REQUESTS.items()},
 }
 RULES = {(name, field): rule for name, rules in _TABLES.items() for field, rule in rules.items()}
-"""By the names of the class and the field. Fields that any value of their type suits have none."""
+"""Rules by (class name, field name). A field that accepts any value of its type has no entry."""
 
 ALWAYS = frozenset(
     {
@@ -65,4 +65,4 @@ ALWAYS = frozenset(
         ("VmReply", "vm"),
     }
 )
-"""Fields of replies that always come. Their types allow None because protobuf's messages do."""
+"""Reply fields that are always present. Their types allow None only because protobuf does."""

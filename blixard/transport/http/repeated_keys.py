@@ -1,6 +1,6 @@
-"""A key that a JSON object has twice: the last one counts, and the caller is told so.
+"""Warns about duplicate keys in a JSON request. The last value of a key is used.
 
-RFC 8259 allows it, and such requests have always been carried out, so they are not refused.
+RFC 8259 allows duplicates, and such requests have always been accepted, so they are not rejected.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ _PATH_MAX = 200
 
 
 class _Object(tuple[tuple[str, object], ...]):
-    """All keys and values of one, in order."""
+    """All key-value pairs of a JSON object, in order."""
 
     __slots__ = ()
 
 
 def warning(data: bytes) -> str:
-    """The first key with two values in a body that was decoded, as a line of ASCII; or ''."""
+    """Return an ASCII warning for the first key with conflicting values in a body, or ''."""
     if data.count(b":") < 2:
         return ""
     data = json_text.as_utf8(data).strip()
     try:
-        # Written anew, a body has fewer colons where a key was dropped. That spares nearly all
-        # bodies a parser that keeps every key, which takes five times as long.
-        anew = msgspec.json.encode(msgspec.json.decode(data))
-        if anew.count(b":") == data.count(b":") and b"\\u003" not in data:
+        # A re-encoded body has fewer colons if a key was dropped. This check spares nearly all
+        # bodies the parser that keeps every key, which is five times slower.
+        reencoded = msgspec.json.encode(msgspec.json.decode(data))
+        if reencoded.count(b":") == data.count(b":") and b"\\u003" not in data:
             return ""
         path = next(_repeated(json.loads(data, object_pairs_hook=_Object), ""), None)
-    except (ValueError, msgspec.DecodeError, RecursionError):  # a number that no field would take
+    except (ValueError, msgspec.DecodeError, RecursionError):  # a number too large for any field
         return ""
     if path is None:
         return ""

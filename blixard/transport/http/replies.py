@@ -1,4 +1,4 @@
-"""Replies of the HTTP wire: JSON, errors, and sending them to clients that may be slow."""
+"""Builds HTTP responses and sends them, with timeouts for slow clients."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from blixard.transport.limits import Limits
 from blixard.transport.status import http_status
 
 SERVER = {"Server": "blixard"}
-_FITS_BYTES = 16 * 1024  # a quarter of what asyncio buffers before it has a writer wait
+_FITS_BYTES = 16 * 1024  # a quarter of asyncio's write buffer high-water mark
 
 
 class WrongVerbError(BlixardError):
-    """A path asked for with another verb than the one it has; RFC 9110 wants 405 and Allow."""
+    """A request used the wrong HTTP method. RFC 9110 requires status 405 and an Allow header."""
 
     def __init__(self, path: str, allow: str) -> None:
         super().__init__(Code.INVALID_ARGUMENT, f"{path} is called with {allow}")
@@ -28,20 +28,20 @@ class WrongVerbError(BlixardError):
 
 
 class UpgradeRequiredError(BlixardError):
-    """A bidirectional call that asked for no WebSocket; RFC 9110 has 426 for it."""
+    """A bidirectional call did not request a WebSocket. The status is 426 (RFC 9110)."""
 
     def __init__(self, path: str) -> None:
         super().__init__(Code.INVALID_ARGUMENT, f"{path} is called through a WebSocket (RFC 6455)")
 
 
 def plain(body: bytes, content_type: str = JSON, status: int = 200) -> web.Response:
-    """A whole reply."""
+    """Return a non-streaming response."""
     headers = {**SERVER, "Content-Type": content_type}
     return web.Response(body=body, status=status, headers=headers)
 
 
 def failure(error: BlixardError) -> web.Response:
-    """The reply of a call that failed before anything was sent."""
+    """Return the response for a call that failed before anything was sent."""
     reply = plain(encode_error(error), status=http_status(error))
     if isinstance(error, WrongVerbError):
         reply.set_status(405)
@@ -52,15 +52,17 @@ def failure(error: BlixardError) -> web.Response:
     if error.code is Code.UNAUTHENTICATED:
         reply.headers["WWW-Authenticate"] = "Bearer"
     if error.retry_after is not None:
-        # RFC 9110 section 10.2.3 knows whole seconds only; the body has the exact number.
+        # RFC 9110 section 10.2.3 allows only integer seconds. The body has the exact value.
         reply.headers["Retry-After"] = str(max(0, -int(-error.retry_after // 1)))
     return reply
 
 
 async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) -> web.Response:
-    """Send a whole reply. :raises ConnectionError: where the client does not take it."""
+    """Send a complete response.
+    :raises ConnectionError: if the client does not read it.
+    """
     if is_unread(request):
-        # What the client still sends cannot be told from a next request.
+        # The rest of the body could not be distinguished from the next request.
         reply.force_close()
     if isinstance(body := reply.body, bytes) and len(body) >= FROM_BYTES:
         await compress(request, reply, body)
@@ -71,13 +73,13 @@ async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) ->
 
 
 def _fits(request: web.BaseRequest, body: object) -> bool:
-    """Whether it is sent without waiting for the client, as most are: that needs no timer."""
+    """Return whether the body can be sent without waiting, and so needs no timeout."""
     idle = request.transport is not None and not request.transport.get_write_buffer_size()
     return idle and isinstance(body, bytes) and len(body) <= _FITS_BYTES
 
 
 class LineStream:
-    """A stream of lines under way to one client; each line leaves as it is written."""
+    """A streaming response to one client. Each line is sent as soon as it is written."""
 
     def __init__(
         self, request: web.BaseRequest, limits: Limits, headers: Mapping[str, str]
@@ -89,22 +91,24 @@ class LineStream:
 
     @property
     def started(self) -> bool:
-        """Whether the status has left, so that an error must travel as a line."""
+        """Whether the status has been sent, in which case an error must be sent as a line."""
         return self._reply is not None
 
     async def begin(self) -> None:
-        """Send the status and the headers, unless they have left. Errors: as `write`."""
+        """Send the status and the headers unless already sent. Raises as `write` does."""
         async with patience(self._request, self._limits):
             await self._start()
 
     async def write(self, line: bytes) -> None:
-        """Send one line. :raises ConnectionError: where the client is gone or stopped reading."""
+        """Send one line.
+        :raises ConnectionError: if the client is gone or stopped reading.
+        """
         async with patience(self._request, self._limits):
             reply = await self._start()
             await reply.write(line + b"\n")
 
     async def finish(self) -> web.StreamResponse:
-        """Mark the end, so that the client can tell it from a cut connection."""
+        """End the stream, so that the client can distinguish the end from a lost connection."""
         async with patience(self._request, self._limits):
             reply = await self._start()
             await reply.write_eof()
@@ -115,10 +119,10 @@ class LineStream:
             headers = {
                 **SERVER,
                 **self._headers,
-                # For generated clients, which know no lines but hand bytes on.
+                # Generated clients cannot parse NDJSON, but can pass bytes through.
                 "Content-Type": BYTES if self._request.headers.get("Accept") == BYTES else NDJSON,
                 "Cache-Control": "no-store",
-                "X-Accel-Buffering": "no",  # or nginx keeps lines until its buffer is full
+                "X-Accel-Buffering": "no",  # otherwise nginx holds lines until its buffer is full
             }
             self._reply = web.StreamResponse(headers=headers)
             if is_unread(self._request):
@@ -129,7 +133,7 @@ class LineStream:
 
 @asynccontextmanager
 async def patience(request: web.BaseRequest, limits: Limits) -> AsyncIterator[None]:
-    """Cut the connection of a client that takes nothing for `write_seconds`."""
+    """Abort the connection if the enclosed write takes longer than `write_seconds`."""
     try:
         async with asyncio.timeout(limits.write_seconds):
             yield

@@ -1,4 +1,7 @@
-"""The HTTP server: sockets, TLS, connections. What a request means is `handler`'s business."""
+"""The HTTP server's sockets, TLS and connections.
+
+`blixard.transport.http.handler` serves the requests.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,7 @@ class HttpServer:
         self._published: list[PublishedSocket] = []
 
     async def listen_unix(self, path: str | Path, *, group: str | None = None) -> None:
-        """Accept whoever may open `path`: 0660, of `group`, before anybody can connect.
+        """Listen on `path`. The socket gets mode 0660 and `group` before anyone can connect.
 
         :raises BlixardError: as PublishedSocket.claim.
         """
@@ -69,9 +72,9 @@ class HttpServer:
         self._published.append(published)
 
     async def listen_tls(self, host: str, port: int, context: ssl.SSLContext) -> int:
-        """Accept callers with a token. Returns the port, which the kernel chose where it was 0.
+        """Listen for HTTPS and return the port, which the kernel chooses if `port` is 0.
 
-        :raises BlixardError: FAILED_PRECONDITION where the address cannot be had.
+        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         listener = await asyncio.to_thread(tcp_listener, host, port)
         chosen: int = listener.getsockname()[1]
@@ -83,25 +86,25 @@ class HttpServer:
         await self._acceptor.close()
         if self._protocols is not None:
             self._protocols.pre_shutdown()
-            # aiohttp waits twice: for the handlers to end, then for them to see a cut body.
+            # aiohttp waits twice: for handlers to finish, then again after aborting their bodies.
             await self._protocols.shutdown(grace_seconds / 2)
         for published in self._published:
             await asyncio.to_thread(published.release)
         self._published = []
 
     def _connections(self) -> _Connections:
-        """aiohttp's server; it wants a running event loop."""
+        """Return aiohttp's server, created lazily because it needs a running event loop."""
         if self._protocols is None:
             self._protocols = _Connections(self._handler, self._limits)
         return self._protocols
 
 
 class _Connections(web.Server):
-    """aiohttp's server with connections of our own."""
+    """aiohttp's server, with `_Connection` as the connection class."""
 
     def __init__(self, handler: Handler, limits: Limits) -> None:
         super().__init__(handler.answer, handler_cancellation=True)
-        # Two sizes of the same thing for the two parsers that aiohttp has, in C and in Python.
+        # aiohttp has a C parser and a Python parser, so both size limits are set.
         self._settings: dict[str, Any] = {
             "max_line_size": limits.max_target_bytes,
             "max_field_size": _MAX_HEADER_BYTES,
@@ -118,7 +121,7 @@ class _Connections(web.Server):
 
 
 class _Connection(web.RequestHandler):
-    """One connection; what is not HTTP is answered in JSON too, and without echoing it."""
+    """A connection that reports malformed HTTP as a JSON error, without echoing the input."""
 
     __slots__ = ()
 
@@ -129,7 +132,7 @@ class _Connection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """The reply to a malformed request, or to a defect of ours; it ends the connection."""
+        """Return the response to a malformed request or an internal error, and disconnect."""
         if request.writer.output_size > 0:
             raise ConnectionResetError("a reply is already under way: it can only be cut")
         reply = failure(_error_of(status, exc, self.max_line_size, self.max_field_size))
@@ -150,6 +153,6 @@ def _error_of(
             f"the request's head is too long: at most {max_line} bytes for the request line "
             f"and {max_field} for a header"
         )
-    # The parser's own words repeat what was sent, and that may be a token.
+    # The parser's message quotes the input, which may contain a token.
     kind = type(exc).__name__ if exc else "bad request"
     return BlixardError(Code.INVALID_ARGUMENT, f"this is not a valid HTTP request ({kind})")

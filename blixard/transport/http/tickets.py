@@ -1,6 +1,6 @@
-"""Tickets on the HTTP wire: asked for at a page, shown as a subprotocol of the WebSocket.
+"""Console tickets over HTTP: requested at ``/ticket``, presented as a WebSocket subprotocol.
 
-Not in the address, which proxies write to their logs.
+A ticket is not passed in the URL, because proxies log URLs.
 """
 
 from __future__ import annotations
@@ -18,19 +18,21 @@ from blixard.services.call import Dispatcher
 
 PATH = "/ticket"
 SUBPROTOCOL = "blixard"
-"""What the daemon answers: a browser hangs up unless one of those that it offered is chosen."""
+"""The subprotocol that the daemon selects. A browser disconnects if none is selected."""
 OPENED = tuple(method.key for method in METHODS if method.kind is Kind.BIDIRECTIONAL)
 
 
 class TicketRequest(Value, frozen=True):
-    """What a ticket is to open, and of which VM."""
+    """The method and the VM for which a ticket is requested."""
 
     method: str = ""
     name: str = ""
 
 
 def issue(dispatcher: Dispatcher, principal: Principal, data: bytes) -> bytes:
-    """The reply to a request for a ticket. :raises BlixardError: why there is none."""
+    """Return the JSON reply to a ticket request.
+    :raises BlixardError: if it is refused.
+    """
     try:
         request = msgspec.json.decode(data, type=TicketRequest)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -44,7 +46,10 @@ def issue(dispatcher: Dispatcher, principal: Principal, data: bytes) -> bytes:
 
 
 def offered(request: web.BaseRequest) -> str:
-    """The ticket of a handshake, or ''. :raises BlixardError: where it stands alone."""
+    """Return the ticket in a WebSocket handshake, or ''.
+
+    :raises BlixardError: UNAUTHENTICATED if the ticket is offered without `SUBPROTOCOL`.
+    """
     names = [name.strip() for name in request.headers.get("Sec-WebSocket-Protocol", "").split(",")]
     ticket = next((name for name in names if name.startswith(console_tickets.PREFIX)), "")
     if ticket and SUBPROTOCOL not in names:

@@ -1,8 +1,8 @@
-"""A bidirectional call on the HTTP wire: a WebSocket (RFC 6455) of JSON text messages.
+"""The server side of a bidirectional call: a WebSocket (RFC 6455) of JSON text messages.
 
-The request is in the address, as an upload's is. Each message is one item; an empty one from the
-client says that it has no more to send, which WebSockets have no word for. The daemon ends with
-an error object, if there is one, and a close frame.
+The request is in the query string, as for an upload. Each message is one item. An empty message
+from the client ends its input, because WebSockets have no half-close. The daemon ends the call with
+an error object, if the call failed, and a close frame.
 """
 
 from __future__ import annotations
@@ -23,14 +23,15 @@ from blixard.transport.http.tickets import SUBPROTOCOL
 from blixard.transport.limits import Limits
 
 _PROBES = 3
-# A message up to that many times too long is read, so that its sender can take in the refusal.
+# A message up to this multiple of the limit is still read, so that its sender gets the error.
 _REFUSED_AT_ONCE = 4
 
 
 class Conversation:
-    """The daemon's side of one call; whoever answers the request closes `reply` at the end.
+    """The daemon's side of one call. The request handler closes `reply` at the end.
 
-    `hung_up`: the client has closed after its last item, and the call was cut for that.
+    `hung_up` is true if the client closed the WebSocket after its last item, which cancels the
+    call.
     """
 
     def __init__(self, request: web.BaseRequest, limits: Limits) -> None:
@@ -48,40 +49,39 @@ class Conversation:
         self.reply.headers.update(SERVER)
 
     def check(self) -> None:
-        """:raises BlixardError: INVALID_ARGUMENT where the client asks for no WebSocket."""
+        """Raise INVALID_ARGUMENT (a `BlixardError`) unless the client requests a WebSocket."""
         if not self.reply.can_prepare(self._request).ok:
             raise UpgradeRequiredError(self._request.path)
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
-        """Change protocols, and try the connection now and then until the context is left.
+        """Upgrade to a WebSocket, and probe the connection periodically until the context exits.
 
-        A client that vanished is found by TCP's own probes or by a ping that cannot be sent. No
-        answer to a ping is waited for: it stands behind items that the handler may be slow to
-        read.
+        A vanished client is detected by TCP keepalive or by a ping that cannot be sent. Pongs are
+        not awaited, because they queue behind items that the handler may be slow to read.
         """
         async with patience(self._request, self._limits):
             await self.reply.prepare(self._request)
         _probe(self._request, int(self._limits.keepalive_seconds))
-        beside = []
+        background = []
         try:
             async with asyncio.timeout(None) as call:
                 loop = asyncio.get_running_loop()
-                beside = [loop.create_task(self._ping()), loop.create_task(self._read_on(call))]
+                background = [loop.create_task(self._ping()), loop.create_task(self._read_on(call))]
                 yield
         except TimeoutError:
             if not self.hung_up:
                 raise
         finally:
-            for task in beside:
+            for task in background:
                 task.cancel()
-            await asyncio.gather(*beside, return_exceptions=True)
+            await asyncio.gather(*background, return_exceptions=True)
 
     async def inputs(self, method: Method) -> AsyncGenerator[Value, None]:
-        """What the client sends, until it says that there is no more.
+        """Yield the client's items until the client ends its input.
 
-        :raises BlixardError: INVALID_ARGUMENT for what is no item, UNAVAILABLE where the
-            connection was lost.
+        :raises BlixardError: INVALID_ARGUMENT for an invalid item; RESOURCE_EXHAUSTED for an item
+            that is too long; UNAVAILABLE if the connection was lost.
         """
         while True:
             message = await self.reply.receive()
@@ -104,7 +104,7 @@ class Conversation:
             await self.reply.send_str(item.decode())
 
     async def fail(self, error: BlixardError) -> None:
-        """Send an error, unless the WebSocket was closed for it. As `send` otherwise."""
+        """Send an error, unless the error already closed the WebSocket. Raises as `send` does."""
         if not self.reply.closed:
             await self.send(encode_error(error))
 
@@ -118,7 +118,7 @@ class Conversation:
         return BlixardError(Code.RESOURCE_EXHAUSTED, f"the item is too long: at most {limit} bytes")
 
     async def _read_on(self, call: asyncio.Timeout) -> None:
-        """After the last item: pings are answered only while somebody reads, and a close too."""
+        """Keep reading after the last item. Pings and close frames are handled only by reads."""
         await self._all_sent.wait()
         while (await self.reply.receive()).type in {WSMsgType.TEXT, WSMsgType.BINARY}:
             continue
@@ -126,14 +126,14 @@ class Conversation:
         call.reschedule(0)
 
     async def _ping(self) -> None:
-        with suppress(ConnectionError):  # the handler is cancelled then
+        with suppress(ConnectionError):  # a lost connection cancels the handler anyway
             while True:
                 await asyncio.sleep(min(self._limits.keepalive_seconds, self._limits.quiet_seconds))
                 await self.reply.ping()
 
 
 def _probe(request: web.BaseRequest, seconds: int) -> None:
-    """Have the kernel find out where a silent client's machine is gone; tcp(7)."""
+    """Enable TCP keepalive to detect a client whose host has vanished; see tcp(7)."""
     connection = request.get_extra_info("socket")
     if connection is None or connection.family == socket.AF_UNIX:
         return

@@ -1,4 +1,4 @@
-"""Calls with Structs, without a socket, under the rules of the other wires."""
+"""Passes calls to a dispatcher without a socket, with the same checks as other transports."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ WIRE = "inproc"
 
 
 class InprocTransport:
-    """An Endpoint on a dispatcher of this process.
+    """An Endpoint for a dispatcher in this process.
 
-    :param principal: who calls; there is no socket to tell it.
+    :param principal: the caller, given explicitly because there is no socket to authenticate.
     """
 
     def __init__(
@@ -45,7 +45,7 @@ class InprocTransport:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """As Endpoint.unary."""
@@ -59,7 +59,7 @@ class InprocTransport:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """As Endpoint.stream."""
@@ -76,7 +76,7 @@ class InprocTransport:
                 raise
 
     async def close(self) -> None:
-        """Nothing to close: calls under way belong to their callers."""
+        """Do nothing: calls in progress run in their callers' tasks."""
 
     def _call(
         self,
@@ -104,7 +104,7 @@ class InprocTransport:
 
 
 class _Inputs:
-    """A caller's items, and the error of their own that ended them."""
+    """Wraps a caller's inputs and keeps the exception that ended them."""
 
     def __init__(self, items: AsyncIterator[Value]) -> None:
         self._items = items

@@ -1,8 +1,8 @@
-"""Which transport Raft's messages take to a node where that adapts to the network.
+"""Chooses the transport for Raft messages to a node from measured round-trip times.
 
-Raft waits for the slower of its answers, so what counts is not how fast one comes on average but by
-when it can be expected: the smoothed round trip and four times its deviation, as TCP's timeout is
-reckoned (RFC 6298). Loss shows in it, since what is sent again comes late.
+Raft waits for the slower replies, so transports are compared by the expected worst case rather than
+the average. As for TCP's retransmission timeout (RFC 6298), this is the smoothed round-trip time
+plus four times its deviation. Packet loss raises the value, because retransmissions are late.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ from dataclasses import dataclass, replace
 from blixard.model.transport import CircuitState, TransportKind
 
 SAMPLES_MIN = 10
-"""Round trips of each transport before they are compared."""
+"""Samples required of each transport before the transports are compared."""
 BETTER = 0.75
-"""A change has to promise this part of the present figure, or less."""
+"""To switch, the other transport's expected time must be at most this fraction of the current."""
 BETTER_SECONDS = 30.0
-"""And has to promise it for so long."""
+"""How long the other transport must stay better before the switch."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class RoundTrip:
-    """What was measured of one transport to one node, in seconds."""
+    """Round-trip statistics of one transport to one node, in seconds."""
 
     smoothed: float = 0.0
     deviation: float = 0.0
@@ -30,12 +30,12 @@ class RoundTrip:
 
     @property
     def expected(self) -> float:
-        """By when an answer can be expected."""
+        """The time within which a reply can be expected."""
         return self.smoothed + 4 * self.deviation
 
 
 def measured(before: RoundTrip, seconds: float) -> RoundTrip:
-    """With one more round trip."""
+    """Return the statistics updated with one more sample."""
     if not before.samples:
         return RoundTrip(smoothed=seconds, deviation=seconds / 2, samples=1)
     off = abs(seconds - before.smoothed)
@@ -48,7 +48,7 @@ def measured(before: RoundTrip, seconds: float) -> RoundTrip:
 
 @dataclass(frozen=True, kw_only=True)
 class Choice:
-    """The transport in use; `better_since`: from when on the other one has promised more."""
+    """The transport in use. `better_since` is the time since which the other has been better."""
 
     transport: TransportKind = TransportKind.GRPC
     better_since: float | None = None
@@ -61,23 +61,23 @@ def adapted(
     round_trips: Mapping[TransportKind, RoundTrip],
     now: float,
 ) -> Choice:
-    """The choice after a new measurement or a change of a circuit.
+    """Return the choice after a new measurement or a circuit breaker change.
 
-    One that fails is left at once, where the other one works.
+    A failed transport is replaced immediately if the other transport works.
     """
-    here = choice.transport
-    other = TransportKind.IROH if here is TransportKind.GRPC else TransportKind.GRPC
+    current = choice.transport
+    other = TransportKind.IROH if current is TransportKind.GRPC else TransportKind.GRPC
     if states[other] is not CircuitState.CLOSED:
         return replace(choice, better_since=None)
-    if states[here] is not CircuitState.CLOSED:
+    if states[current] is not CircuitState.CLOSED:
         return Choice(transport=other)
-    if not _better(round_trips[other], round_trips[here]):
+    if not _better(round_trips[other], round_trips[current]):
         return replace(choice, better_since=None)
     if choice.better_since is None:
         return replace(choice, better_since=now)
     return Choice(transport=other) if now - choice.better_since >= BETTER_SECONDS else choice
 
 
-def _better(one: RoundTrip, than: RoundTrip) -> bool:
-    enough = min(one.samples, than.samples) >= SAMPLES_MIN
-    return enough and one.expected <= BETTER * than.expected
+def _better(candidate: RoundTrip, than: RoundTrip) -> bool:
+    enough = min(candidate.samples, than.samples) >= SAMPLES_MIN
+    return enough and candidate.expected <= BETTER * than.expected

@@ -1,7 +1,7 @@
-"""The circuit breaker of one transport to one node, as a value. Times are seconds of one clock.
+"""An immutable circuit breaker for one transport to one node. Times are seconds on one clock.
 
-closed --failed--> open --its pause is over: probing--> half open --the probe failed--> open
-                                                              \\--the probe was answered--> closed
+A failure opens a closed circuit. After a backoff, a probe starts and the circuit is half open. The
+circuit closes if the probe succeeds, and opens again if the probe fails.
 """
 
 from __future__ import annotations
@@ -16,11 +16,13 @@ PAUSE_SECONDS_MAX = 30.0
 
 @dataclass(frozen=True, kw_only=True)
 class Circuit:
-    """`since` is when the state changed last; `answered` when the last answer came, None where
-    none did or one is overdue.
+    """The state of a circuit breaker.
 
-    `failures` counts the times it opened with less than `PAUSE_SECONDS_MAX` of work in between:
-    where a probe gets through and calls do not, the pauses grow all the same.
+    `since` is the time of the last state change. `answered` is the time of the last reply, or None
+    if there was no reply or a reply is overdue.
+
+    `failures` counts how often the circuit opened without staying closed for `PAUSE_SECONDS_MAX` in
+    between. The backoff therefore also grows if probes succeed but calls fail.
     """
 
     state: CircuitState = CircuitState.CLOSED
@@ -31,24 +33,24 @@ class Circuit:
     @property
     def retry_at(self) -> float:
         """When an open circuit may be probed."""
-        # The exponent is bounded: a float is not, and a node may be away for a year.
+        # Cap the exponent, which would overflow the float if a node stays down for long.
         pause = PAUSE_SECONDS_MIN * 2.0 ** min(self.failures - 1, 16)
         return self.since + min(pause, PAUSE_SECONDS_MAX)
 
 
 def succeeded(circuit: Circuit, *, began: float, now: float) -> Circuit:
-    """A call was answered, be it with an error.
+    """Return the circuit after a call got a reply, which may be an error.
 
-    What began before the last change tells nothing of the state since.
+    A call that began before the last state change is ignored.
     """
     return circuit if began < circuit.since else _closed(circuit, now)
 
 
 def failed(circuit: Circuit, *, began: float, now: float) -> Circuit:
-    """The transport did not bring a call to its answer.
+    """Return the circuit after the transport failed to deliver a call or its reply.
 
-    One failure is enough: there is another way, and the pause is short at first. Calls that fail
-    together, or while it is open already, make one failure.
+    One failure opens the circuit, because another transport is available and the first backoff is
+    short. Concurrent failures, and failures while the circuit is not closed, count once.
     """
     if began < circuit.since or circuit.state is not CircuitState.CLOSED:
         return circuit
@@ -56,22 +58,22 @@ def failed(circuit: Circuit, *, began: float, now: float) -> Circuit:
 
 
 def overdue(circuit: Circuit) -> Circuit:
-    """A call's deadline came before its answer: that may be the handler's doing, or not."""
+    """Return the circuit after a call timed out, which may be the handler's fault."""
     return replace(circuit, answered=None)
 
 
 def due(circuit: Circuit, now: float) -> bool:
-    """Whether it is time for a probe."""
+    """Return whether a probe is due."""
     return circuit.state is CircuitState.OPEN and now >= circuit.retry_at
 
 
 def probing(circuit: Circuit, now: float) -> Circuit:
-    """Calls go another way until the one probe, which has begun, ends."""
+    """Return the half-open circuit. Calls use another transport until the probe ends."""
     return replace(circuit, state=CircuitState.HALF_OPEN, since=now, answered=None)
 
 
 def probed(circuit: Circuit, *, answered: bool, now: float) -> Circuit:
-    """A probe has ended."""
+    """Return the circuit after a probe has ended."""
     if answered:
         return _closed(circuit, now)
     return circuit if circuit.state is CircuitState.OPEN else _opened(circuit, now)

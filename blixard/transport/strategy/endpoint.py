@@ -1,4 +1,4 @@
-"""An Endpoint over several: each call takes the transport that is right for it, and works."""
+"""An Endpoint that sends each call over the most preferred transport that works."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ T = TypeVar("T")
 
 
 class ChoosingEndpoint:
-    """Calls one node over whichever of its transports the strategy says.
+    """Calls one node over the transport that the strategy selects.
 
-    A call that a transport loses is made again on the next one where that is safe; where it is not,
-    the caller is told, and its next call goes the other way.
+    If a transport fails during a call, the call is retried on the next transport when that is safe.
+    Otherwise the caller gets the error, and the next call uses the other transport.
 
-    :param over: the endpoint over a transport; asked once for each that is used.
+    :param over: returns the endpoint for a transport. Called once per transport that is used.
     """
 
     def __init__(self, links: Links, over: Callable[[TransportKind], Endpoint]) -> None:
@@ -40,7 +40,7 @@ class ChoosingEndpoint:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """As Endpoint.unary."""
@@ -69,7 +69,7 @@ class ChoosingEndpoint:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """As Endpoint.stream."""
@@ -96,7 +96,7 @@ class ChoosingEndpoint:
                     raise
 
     async def close(self) -> None:
-        """As Endpoint.close. What is known of the transports stays with `links`."""
+        """As Endpoint.close. The transports' health state remains in `links`."""
         for endpoint in self._used.values():
             await endpoint.close()
 
@@ -107,7 +107,7 @@ class ChoosingEndpoint:
 
 
 class _Taken(Generic[T]):
-    """A caller's items, and whether any were asked for: nobody can have those again."""
+    """Wraps a caller's items and records whether reading began, which rules out a retry."""
 
     def __init__(self, items: AsyncIterator[T]) -> None:
         self._items = items

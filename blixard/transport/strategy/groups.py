@@ -1,4 +1,4 @@
-"""The service group of each method, by which its transport is chosen."""
+"""Maps each method to its service group, which determines the preferred transport."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ OF_SERVICE: Mapping[str, ServiceGroup] = {
 
 _OF_METHOD: Mapping[str, ServiceGroup] = {
     "ClusterService/HealthCheck": ServiceGroup.HEALTH,
-    # These find a node for a VM.
+    # These methods place a VM on a node.
     "VmService/CreateVm": ServiceGroup.SCHEDULING,
     "VmService/ApplyVm": ServiceGroup.SCHEDULING,
     "VmService/CloneVm": ServiceGroup.SCHEDULING,
-    # These carry a VM from one host to another, with its disk.
+    # These methods transfer a VM and its disk from one host to another.
     "VmService/MigrateVm": ServiceGroup.MIGRATION,
     "VmService/ExportVm": ServiceGroup.MIGRATION,
     "VmService/ImportVm": ServiceGroup.MIGRATION,
@@ -39,8 +39,8 @@ _OF_METHOD: Mapping[str, ServiceGroup] = {
 
 
 def group_of(method: Method) -> ServiceGroup:
-    """The group of a method: its own where it has one, else that of its service.
+    """Return a method's own group if it has one, or else the group of its service.
 
-    A service that is not in the table is refused by whoever is asked, in words.
+    An unlisted service defaults to STATUS, so that the receiving node can reject it with a message.
     """
     return _OF_METHOD.get(method.key) or OF_SERVICE.get(method.service, ServiceGroup.STATUS)

@@ -1,4 +1,4 @@
-"""One transport to one other node: its circuit breaker, and the probes that try it."""
+"""Tracks the health of one transport to one node, with a circuit breaker and probes."""
 
 from __future__ import annotations
 
@@ -29,31 +29,31 @@ from blixard.transport.unreachable import Unreachable
 _HEALTH = method("ClusterService", "HealthCheck")
 
 REFUSED_SECONDS = 60.0
-"""For how long a service is not tried again that a node does not serve over a transport."""
+"""How long a transport is avoided for a service that the node does not serve over it."""
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Patience:
-    """Seconds for which a transport is trusted, and waited for."""
+    """Timeouts for probing a transport, in seconds."""
 
     fresh_seconds: float = 5.0
-    """How long after an answer calls are sent without a probe before them."""
+    """How long after a reply calls are sent without probing first."""
     quiet_seconds: float = 0.25
-    """How long a call goes without an answer before the node is asked whether it is there."""
+    """How long a call may go without a reply before the node is probed."""
     wait_seconds: float = 1.0
-    """How long a call waits for a probe before it goes another way."""
+    """How long a call waits for a probe before it uses another transport."""
     probe_seconds: float = 10.0
     """How long a probe may take."""
 
 
 class Link:
-    """A transport to a node, as its calls have found it.
+    """The health of one transport to one node, as observed by calls and probes.
 
-    :param own: an endpoint for calls of this node itself: probes.
-    :param connected: told of each change of `connected`: whether the node has answered, and no call
-        has failed since.
+    :param own: returns an endpoint for this node's own calls, which the probes use.
+    :param connected: called when `connected` changes. `connected` means that the node has replied
+        and no call has failed since.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class Link:
         self._probe: asyncio.Task[None] | None = None
 
     def seen(self, node: str) -> TransportLink:
-        """As callers see it."""
+        """Return the link's status for the API."""
         circuit, now = self.circuit, self._now()
         is_open = circuit.state is CircuitState.OPEN
         return TransportLink(
@@ -92,37 +92,37 @@ class Link:
         )
 
     def answered(self, began: float) -> None:
-        """A call that began then was answered, be it with an error."""
+        """Record that a call started at `began` got a reply, which may be an error."""
         self._become(succeeded(self.circuit, began=began, now=self._now()))
 
     def broke(self, began: float, error: BlixardError) -> None:
-        """A call that began then got no answer."""
+        """Record that the transport failed for a call started at `began`."""
         self._become(failed(self.circuit, began=began, now=self._now()), str(error))
 
     def refused(self, service: str) -> None:
-        """The node does not serve this over the transport, which works all the same."""
+        """Record that the transport works, but the node does not serve `service` over it."""
         self._refused[service] = self._now() + REFUSED_SECONDS
 
     def state(self, service: str) -> CircuitState:
-        """Of the circuit, for calls of a service."""
+        """Return the circuit state that applies to calls of `service`."""
         refused = self._now() < self._refused.get(service, 0.0)
         return CircuitState.OPEN if refused else self.circuit.state
 
     def overdue(self) -> None:
-        """A call's deadline came first."""
+        """Record that a call timed out."""
         self._become(overdue(self.circuit))
 
     def look(self) -> None:
-        """Try it again if it has failed, and the time for that has come."""
+        """Start a probe if the circuit is open and its backoff has elapsed."""
         if due(self.circuit, self._now()):
             self._become(probing(self.circuit, self._now()))
             self._probing()
 
     async def works(self, *, fresh: float, within: float | None = None) -> bool:
-        """Whether a call can be sent. The node is asked, where it has not just answered.
+        """Return whether a call can be sent. Probes the node unless it replied recently.
 
-        :param fresh: seconds for which an answer counts; 0: ask in any case.
-        :param within: seconds that the call has left.
+        :param fresh: how long a reply counts as recent, in seconds. 0 always probes.
+        :param within: seconds until the call's deadline.
         """
         last = self.circuit.answered
         if last is not None and self._now() - last < fresh:
@@ -133,19 +133,19 @@ class Link:
         hurry = within is not None and within < seconds
         await asyncio.wait({probe}, timeout=within if hurry else seconds)
         if not probe.done() and not hurry and self.circuit.state is CircuitState.CLOSED:
-            # It may still be answered; until then nobody else waits for it.
+            # The probe may still succeed. Until then, other calls do not wait for it.
             self._become(probing(self.circuit, self._now()), "it does not answer")
         return self.circuit.state is CircuitState.CLOSED
 
     async def close(self) -> None:
-        """End the probe."""
+        """Cancel the probe."""
         if self._probe is not None:
             self._probe.cancel()
             await asyncio.wait({self._probe})
         self._say(connected=False)
 
     def _probing(self) -> asyncio.Task[None]:
-        """The probe that is on its way; there is one at a time."""
+        """Return the running probe, starting one if needed. Only one probe runs at a time."""
         if self._probe is None or self._probe.done():
             name = f"probe {self.node} over {self.kind}"
             self._probe = spawn(self._ask(), name=name, on_failure=_defect)
@@ -164,7 +164,7 @@ class Link:
         self._become(probed(self.circuit, answered=not error, now=now), error)
 
     async def _failure(self) -> str:
-        """Ask the node for its health: why no answer came, or ''."""
+        """Send a health check. Return the reason if no reply came, or else ''."""
         try:
             endpoint = self._own()
         except BlixardError as unknown:
@@ -174,7 +174,7 @@ class Link:
         except BlixardError as error:
             if isinstance(error, Unreachable) or error.code is Code.DEADLINE_EXCEEDED:
                 return str(error)
-        return ""  # whatever the node itself says, it has answered
+        return ""  # even an error from the node shows that the transport works
 
     def _become(self, circuit: Circuit, error: str = "") -> None:
         worked, works = (

@@ -1,4 +1,4 @@
-"""The transports to one other node."""
+"""Groups the transports to one other node."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from blixard.transport.strategy.rules import Rules, Ways, sound_first, ways
 
 
 class Links:
-    """What is known of each way to a node; it outlives the calls.
+    """The health of each transport to one node, kept across calls.
 
-    :param node: what the log calls the other node.
-    :param own: by the transports that reach it: makes an endpoint for calls of this node itself.
+    :param node: the other node's name for logs.
+    :param own: for each transport to the node, a factory of endpoints for this node's own calls.
     """
 
     def __init__(
@@ -49,12 +49,12 @@ class Links:
         return iter(self._links.values())
 
     def preferred(self, group: ServiceGroup) -> Ways:
-        """As the settings want it."""
+        """Return the transports in the configured order of preference."""
         return ways(self._rules, group, self._links)
 
     def sound_first(self, preferred: Ways, service: str) -> Ways:
-        """As things are. What has failed is tried again beside, when it is time."""
-        if len(preferred) > 1:  # else the call itself tries it
+        """Return `preferred` with working transports first, and start any probes that are due."""
+        if len(preferred) > 1:  # with a single transport, the call itself is the probe
             for kind in preferred:
                 self._links[kind].look()
         return sound_first(
@@ -62,11 +62,11 @@ class Links:
         )
 
     def selected(self, kind: TransportKind, preferred: Ways, group: ServiceGroup) -> None:
-        """Count that a transport was taken."""
+        """Count the selection of a transport in the metrics."""
         self.metrics.calls.labels(kind.value, group.value).inc()
         if kind is not preferred[0]:
             self.metrics.fallbacks.labels(kind.value, group.value).inc()
 
     async def close(self) -> None:
-        """End the probes."""
+        """Cancel the probes."""
         await asyncio.gather(*(link.close() for link in self))

@@ -1,4 +1,4 @@
-"""Calls that other members carry out, each over the transport that the strategy says."""
+"""Forwards calls to other nodes, each over the transport that the strategy selects."""
 
 from __future__ import annotations
 
@@ -19,23 +19,23 @@ from blixard.transport.strategy.rules import Rules
 
 
 class Wire(Protocol):
-    """One transport to the other members, by their numbers."""
+    """One transport to the other nodes, addressed by node number."""
 
     def endpoint(self, to: int, call: Call | None) -> Endpoint:
-        """For one call, made for its principal and caller; None: for those of this node itself.
+        """Return an endpoint that acts for the principal of `call`, or for this node if None.
 
-        Made for each call, it is not closed after it.
+        An endpoint is created per call and is not closed afterwards.
 
-        :raises BlixardError: UNAVAILABLE where the member's address is not known.
+        :raises BlixardError: UNAVAILABLE if the node's address is not known.
         """
         ...
 
 
 class StrategicPeers:
-    """Implements services.routing.Peers.
+    """Implements `blixard.services.routing.Peers`.
 
-    :param wires: the transports that are on here.
-    :param name: of a member, by its number.
+    :param wires: the transports that are enabled on this node.
+    :param name: returns a node's name for its number.
     """
 
     def __init__(
@@ -65,23 +65,23 @@ class StrategicPeers:
                 yield item
 
     def links(self) -> tuple[TransportLink, ...]:
-        """What is known of the ways to each member that was called."""
+        """Return the status of each transport to each node that has been called."""
         return tuple(
             link for number in sorted(self._links, key=self._name) for link in self._seen(number)
         )
 
     async def forget(self, member: int) -> None:
-        """A member was removed."""
+        """Discard the state of a removed node."""
         if (links := self._links.pop(member, None)) is not None:
             await links.close()
 
     async def close(self) -> None:
-        """End the probes. The wires are their owner's to close."""
+        """Cancel the probes. The transports are closed by their owner."""
         for member in tuple(self._links):
             await self.forget(member)
 
     def to(self, member: int) -> Links:
-        """What is known of the ways to a member."""
+        """Return the health state of the transports to a node."""
         if (links := self._links.get(member)) is None:
             links = self._links[member] = Links(
                 self._name(member),

@@ -1,4 +1,4 @@
-"""Raft's lines to the other members, over the transport that ``raft_transport`` names."""
+"""Opens Raft's peer streams over the transport that the setting ``raft_transport`` selects."""
 
 from __future__ import annotations
 
@@ -21,12 +21,13 @@ _CLOSED = CircuitState.CLOSED
 
 
 class RaftLines:
-    """Implements lines.Lines. `measure` has to run beside.
+    """Implements `blixard.transport.lines.Lines`. `measure` must run in the background.
 
-    Raft cannot wait for a transport to show whether it works: a line begins on one that does, and
-    moves when the right one has answered. Messages may come twice or late for it, as ever.
+    Raft cannot wait for a probe. A stream therefore starts on a transport that is known to work,
+    and switches once the preferred transport has replied. A switch can duplicate or delay messages,
+    which Raft tolerates.
 
-    :param links: what is known of the ways to a member.
+    :param links: returns the health state of the transports to a node.
     """
 
     def __init__(
@@ -51,18 +52,18 @@ class RaftLines:
             lines.revive(member, purpose)
 
     def forget(self, member: int) -> None:
-        """A member was removed."""
+        """Discard the state of a removed node."""
         self._choices.pop(member, None)
 
     async def measure(self) -> None:
-        """Ask members again and again over what their lines may take, until cancelled."""
+        """Probe each node periodically over its eligible transports, until cancelled."""
         while True:
             await asyncio.sleep(MEASURE_SECONDS)
             await asyncio.gather(*map(self._measure, tuple(self._choices)))
 
     async def _measure(self, member: int) -> None:
         if member not in self._choices:
-            return  # removed this moment
+            return  # the node was just removed
         links, preferred = self._links(member), self._preferred(member)
         for kind in preferred:
             links[kind].look()
@@ -82,7 +83,7 @@ class RaftLines:
 
 
 def _best(links: Links, preferred: Ways) -> TransportKind:
-    """The first that works, as far as is known. gRPC need prove nothing: members always have it."""
+    """Return the first transport known to work. gRPC needs no probe: all nodes serve it."""
     for kind in preferred:
         link = links[kind]
         proved = link.connected or kind is TransportKind.GRPC
@@ -93,9 +94,9 @@ def _best(links: Links, preferred: Ways) -> TransportKind:
 
 
 class _Tracked:
-    """A line that tells its link how it fares.
+    """A peer stream that reports its successes and failures to its link.
 
-    :param best: whether this transport is the right one still.
+    :param best: returns whether this transport is still the best choice.
     """
 
     def __init__(self, line: Line, link: Link, best: Callable[[], bool]) -> None:
@@ -131,7 +132,7 @@ class _Tracked:
 
     async def finish(self) -> None:
         if self._link.circuit.state is not _CLOSED:
-            # Nobody would say that everything was read: leave, and let Raft send it anew.
+            # No confirmation would arrive. Give up and let Raft resend the messages.
             raise unavailable(self.target, "the transport fails")
         with self._told():
             await self._line.finish()

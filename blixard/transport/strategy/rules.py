@@ -1,4 +1,4 @@
-"""Which transport a call takes, and whether it may take another one after a failure."""
+"""Decides which transports a call tries, and whether a failed call may be retried."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _GRPC, _IROH = TransportKind.GRPC, TransportKind.IROH
 
 @dataclass(frozen=True, kw_only=True)
 class Rules:
-    """What the operator has set: the settings ``transport.mode`` and ``transport.strategy``."""
+    """The operator's settings ``transport.mode`` and ``transport.strategy``."""
 
     mode: TransportMode = TransportMode.GRPC
     prefer_iroh_for: frozenset[ServiceGroup] = frozenset()
@@ -31,15 +31,15 @@ class Rules:
 
 
 def started(mode: TransportMode) -> Ways:
-    """The transports that connect nodes in a mode."""
+    """Return the transports that connect nodes in `mode`."""
     return (_GRPC, _IROH) if mode is TransportMode.DUAL else (TransportKind(mode.value),)
 
 
 def ways(rules: Rules, group: ServiceGroup, offered: Collection[TransportKind]) -> Ways:
-    """How a call of a group gets to a node that is reached by what it offers, the best way first.
+    """Return the transports for a call of `group`, best first, among those `offered`.
 
-    A node without QUIC gets over gRPC what prefers QUIC, whatever `fallback_to_grpc` says: that
-    is for a QUIC that fails.
+    A node without QUIC is called over gRPC regardless of `fallback_to_grpc`. That setting applies
+    only when QUIC is offered but fails.
     """
     both = _offered(rules, offered)
     if len(both) < len(TransportKind):
@@ -48,12 +48,12 @@ def ways(rules: Rules, group: ServiceGroup, offered: Collection[TransportKind]) 
 
 
 def raft_ways(rules: Rules, adapted: TransportKind, offered: Collection[TransportKind]) -> Ways:
-    """How Raft's messages get there.
+    """Return the transports for Raft messages, best first.
 
-    gRPC is there for them in every mode, and takes over whatever `fallback_to_grpc` says: a node
-    has to hear the others before it serves anything, and who agrees on nothing is down.
+    gRPC is available to Raft in every mode, and is the fallback regardless of `fallback_to_grpc`. A
+    node must reach the others before it can serve anything, and is down without consensus.
 
-    :param adapted: what `adaptive` has chosen.
+    :param adapted: the choice of `blixard.transport.strategy.adaptive`.
     """
     if _IROH not in _offered(rules, offered) or rules.raft_transport is RaftTransport.ALWAYS_GRPC:
         return (_GRPC,)
@@ -72,18 +72,18 @@ def _preferring(rules: Rules, first: TransportKind) -> Ways:
 
 
 def sound_first(ways: Ways, states: Mapping[TransportKind, CircuitState]) -> Ways:
-    """The same ways, those that work before those that have failed.
+    """Return `ways` with working transports before failed transports.
 
-    None is left out: a call is never refused without an attempt.
+    No transport is dropped, so a call is never refused without an attempt.
     """
     return tuple(sorted(ways, key=lambda way: states[way] is not CircuitState.CLOSED))
 
 
 def repeatable(effect: Effect, *, request_id: str, streamed: bool) -> bool:
-    """Whether a call that may have begun on a transport that broke may be made again on another.
+    """Return whether a call that may have started can be retried on another transport.
 
-    :param streamed: whether the caller has been given items, or some of its own were taken: they
-        cannot be taken back.
+    :param streamed: whether items were already delivered to the caller or consumed from the caller.
+        Neither can be undone.
     """
     if streamed:
         return False

@@ -1,4 +1,4 @@
-"""Giving a call up when the node that it went to says nothing any more."""
+"""Abandons a call when the target node stops responding to probes."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _log = structlog.get_logger(__name__)
 
 
 async def unless_silent(link: Link, call: Awaitable[T]) -> T:
-    """What a call returns. A wire itself takes several seconds to notice a network that loses all.
+    """Await a call while probing the node. A transport needs seconds to detect packet loss.
 
-    :raises Unreachable: when it has no answer, and the node gives no sign of life either.
+    :raises Unreachable: if the call has no reply and the node does not respond to a probe.
     """
     loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
     watching: list[asyncio.Task[None]] = []

@@ -1,4 +1,4 @@
-"""One call on its way: which transport it takes next, and what each one's attempt has shown."""
+"""Selects the transport for each attempt of one call, and records each attempt's outcome."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from blixard.transport.unreachable import NotSent, Unreachable
 
 
 class Trip:
-    """The transports that a call has left to try.
+    """The transports that a call has not tried yet.
 
-    :param seconds: until its deadline.
+    :param seconds: the time until the call's deadline.
     """
 
     def __init__(
@@ -38,16 +38,16 @@ class Trip:
             )
 
     def seconds(self) -> float | None:
-        """Until the deadline."""
+        """Return the seconds until the deadline."""
         if self._deadline is None:
             return None
         return max(0.0, self._deadline - asyncio.get_running_loop().time())
 
     async def attempt(self) -> Attempt:
-        """Use the next transport: one that works, or the last one that is left.
+        """Start an attempt on the next working transport, or on the last remaining transport.
 
-        Where another one could be taken, a call is not risked on one that may be dead: least of all
-        one that has a single chance, since it is *local* or has bytes to send.
+        While an alternative remains, a transport without a recent reply is probed first. A call
+        that cannot be retried (a local effect or an upload) is then always preceded by a probe.
         """
         link = self._links[self._left.pop(0)]
         once = self._method.effect is Effect.LOCAL or self._method.kind is Kind.UPLOAD
@@ -58,20 +58,20 @@ class Trip:
         return Attempt(link, self._links, self._method)
 
     def goes_on(self, error: Unreachable, *, streamed: bool) -> bool:
-        """Whether it is made again after a transport broke."""
+        """Return whether to retry the call after a transport failure."""
         if isinstance(error, NotSent) and not streamed:
             return bool(self._left)
         return self.repeatable(streamed=streamed)
 
     def repeatable(self, *, streamed: bool) -> bool:
-        """Whether there is another transport on which it may be made again."""
+        """Return whether the call is safe to retry and another transport remains."""
         return bool(self._left) and repeatable(
             self._method.effect, request_id=self._request_id, streamed=streamed
         )
 
 
 class Attempt:
-    """One transport carries the call while this is open; how it ends tells of the transport."""
+    """Context manager for one attempt. Records the outcome in the link and the metrics."""
 
     def __init__(self, link: Link, links: Links, method: Method) -> None:
         self.link = link
@@ -83,7 +83,7 @@ class Attempt:
         self._answered = False
 
     def answered(self) -> None:
-        """An item has come, or the reply, or an error of the other node's."""
+        """Record that the other node has sent an item, a reply or an error."""
         if self._answered:
             return
         self._answered = True
