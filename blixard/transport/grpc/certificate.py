@@ -1,4 +1,4 @@
-"""The certificate that listeners show, as grpc wants it."""
+"""Provides a grpc server's TLS certificate, which can be replaced while the server runs."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ import grpc
 
 
 class ShownCertificate:
-    """What `show` was given last."""
+    """Holds the certificate most recently passed to `show`."""
 
     def __init__(self) -> None:
         self._shown: Any = None
 
     def show(self, key: bytes, certificate: bytes, ca: bytes | None = None) -> None:
-        """Show this on connections from now on; PEM.
+        """Present this certificate (PEM) on future connections.
 
-        :param ca: whose certificates callers have to have, where they need one.
+        :param ca: the CA that must have signed client certificates, if they are required.
         """
         self._shown = grpc.ssl_server_certificate_configuration(
             [(key, certificate)], root_certificates=ca
@@ -27,16 +27,17 @@ class ShownCertificate:
     def credentials(
         self, *, callers_too: bool = False, asked: Callable[[], None] = lambda: None
     ) -> Any:
-        """Those of one listener.
+        """Return the server credentials for one listener.
 
-        :param callers_too: callers need a certificate as well.
-        :param asked: called at the beginning of each connection, on a thread of grpc's.
+        :param callers_too: require client certificates.
+        :param asked: called at the start of each connection, on a grpc thread.
         """
         given, lock = self._shown, Lock()
 
         def newer() -> Any:
-            # None where grpc has it: whenever it is given one, it frees the one before, which
-            # another connection may be about to use. Many that came at once crashed it.
+            # Return None if grpc already has the current certificate. Each time grpc gets a
+            # certificate it frees the previous one, which another connection may be about to use.
+            # Many concurrent connections then crash grpc.
             nonlocal given
             asked()
             with lock:

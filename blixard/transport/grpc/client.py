@@ -1,4 +1,4 @@
-"""The gRPC wire's client: an Endpoint over a Unix socket or TLS."""
+"""The gRPC client: an Endpoint over a Unix socket or TLS."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ _OPTIONS = (
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
     ("grpc.max_metadata_size", 32 * 1024),
-    # A daemon that restarts is found again within a second, not within two minutes.
+    # Reconnect to a restarted daemon within a second, instead of up to two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # Whatever its name says: how long one attempt may take, with TLS, to a host busy or far.
+    # Despite its name, this is the timeout of one attempt, including TLS to a slow host.
     ("grpc.min_reconnect_backoff_ms", 20_000),
-    # One channel, one connection: sharing them process-wide would share their backoff too.
+    # One connection per channel: a process-wide pool would also share the backoff.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
     *WINDOW_OPTIONS,
@@ -43,7 +43,7 @@ _OPTIONS = (
 
 
 class GrpcClient:
-    """An Endpoint. Make one with `unix` or `tls`; it connects when it is first used."""
+    """An Endpoint, created with `unix`, `tls` or `over`. Connects on first use."""
 
     def __init__(
         self,
@@ -65,12 +65,12 @@ class GrpcClient:
 
     @classmethod
     def unix(cls, path: str | Path, *, caller: str = "") -> GrpcClient:
-        """A client of the daemon that listens on a Unix socket."""
+        """Return a client for the daemon that listens on a Unix socket."""
         return cls(f"unix:{path}", socket_path=str(path), caller=caller)
 
     @classmethod
     def tls(cls, host: str, port: int, *, token: str, ca: bytes, caller: str = "") -> GrpcClient:
-        """A client over TLS. `ca` is the cluster's CA certificate, PEM."""
+        """Return a TLS client. `ca` is the cluster's CA certificate in PEM."""
         where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         credentials = grpc.ssl_channel_credentials(ca)
         return cls(where, credentials=credentials, token=token, caller=caller)
@@ -84,9 +84,9 @@ class GrpcClient:
         caller: str,
         metadata: tuple[tuple[str, str | bytes], ...],
     ) -> GrpcClient:
-        """A client on a channel that somebody else opened, and closes.
+        """Return a client on an existing channel, which the channel's owner closes.
 
-        :param target: what errors call the other side.
+        :param target: the name of the server in error messages.
         :param metadata: sent with each call.
         """
         client = cls(target, caller=caller, metadata=metadata)
@@ -99,7 +99,7 @@ class GrpcClient:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """As Endpoint.unary."""
@@ -124,7 +124,7 @@ class GrpcClient:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """As Endpoint.stream."""
@@ -169,7 +169,7 @@ class GrpcClient:
         except grpc.aio.AioRpcError as error:
             raise await self._error(truest(ends, error)) from error
         except asyncio.CancelledError:
-            # grpc says so too where the sender has cancelled the call.
+            # grpc also raises CancelledError when the sender task has cancelled the call.
             if sender.error is not None:
                 raise sender.error from None
             with closing_is_a_failure(self._target):
@@ -204,11 +204,13 @@ class GrpcClient:
         return tuple(entries)
 
     async def _error(self, error: Any) -> BlixardError:
-        said = error_of(error.code(), error.details() or "", error.trailing_metadata() or ())
-        if said is not None:
-            return said
+        daemon_error = error_of(
+            error.code(), error.details() or "", error.trailing_metadata() or ()
+        )
+        if daemon_error is not None:
+            return daemon_error
         if self._socket_path:
-            # grpc says UNAVAILABLE for a socket that is missing and for one that is forbidden.
+            # grpc reports UNAVAILABLE both for a missing socket and for a forbidden socket.
             cause = await asyncio.to_thread(probe, self._socket_path)
             if cause is not None:
                 return unreachable(self._target, cause)
@@ -225,13 +227,13 @@ async def _upload(call: Any, method: Method, request: Value, body: AsyncIterator
     ends: list[Any] = []
     call.add_done_callback(lambda ended: ends.append(status_now(ended)))
     try:
-        # The reply may come before the body has ended: a refusal, or the deadline.
+        # The call can end before the body does, with a rejection or at the deadline.
         async with asyncio.TaskGroup() as tasks:
             sender = tasks.create_task(_send(call, method, request, body))
             reply = bytes(await call)
             sender.cancel()
     except ExceptionGroup as group:
-        # The first failure is the call's or the body's own; the other only followed it.
+        # The first failure, of the call or of the body, is the cause of the other.
         first = group.exceptions[0]
         raise (truest(ends, first) if isinstance(first, grpc.aio.AioRpcError) else first) from None
     finally:
@@ -240,7 +242,7 @@ async def _upload(call: Any, method: Method, request: Value, body: AsyncIterator
 
 
 async def _send(call: Any, method: Method, request: Value, body: AsyncIterator[bytes]) -> None:
-    frame: Any = message_class(f"{method.name}Frame")  # its fields are known at run time alone
+    frame: Any = message_class(f"{method.name}Frame")  # its fields are known only at run time
     try:
         await call.write(frame(request=convert.to_message(request)).SerializeToString())
         async for part in body:
@@ -250,7 +252,7 @@ async def _send(call: Any, method: Method, request: Value, body: AsyncIterator[b
         await call.write(frame().SerializeToString())
         await call.done_writing()
     except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
-        # The daemon has ended the call; whoever awaits the call learns how.
+        # The daemon has ended the call. The task that awaits the call gets the status.
         return
 
 

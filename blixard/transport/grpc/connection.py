@@ -1,6 +1,6 @@
-"""One client of the gRPC server: bytes in and out of its socket, and a task for each of its calls.
+"""One client connection of the gRPC server: socket I/O and a task per call.
 
-All calls that came together begin together, and their answers leave in one write.
+Calls that arrive together start together, and their responses are sent in one write.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ class Details(NamedTuple):
 
 
 class Connection(asyncio.Protocol):
-    """Implements http2.session.Calls.
+    """Implements `blixard.transport.grpc.http2.session.Calls`.
 
-    :param find: the handler of a call; None where there is none.
-    :param memory: what this client may have us hold.
-    :param among: those that are open; it adds itself, and takes itself away.
+    :param find: returns the handler of a call, or None.
+    :param memory: this client's memory budget.
+    :param among: the server's open connections. The connection adds and removes itself.
     :param host: the client's address; empty on a Unix socket.
     """
 
@@ -71,13 +71,13 @@ class Connection(asyncio.Protocol):
         self._timers: list[asyncio.TimerHandle] = []
         self._lost = False
         self.left = asyncio.Event()
-        """Set when it was closed from either side."""
+        """Set when either side has closed the connection."""
         self.ended = asyncio.Event()
-        """Set when the connection is gone, and its last handler with it."""
+        """Set when the connection is gone and its last handler has finished."""
 
     @property
     def idle(self) -> bool:
-        """Whether it is open for no call."""
+        """Whether the connection is open and has no calls."""
         return not self._calls and not self._transport.is_closing()
 
     # asyncio.Protocol.
@@ -112,7 +112,7 @@ class Connection(asyncio.Protocol):
         self._end_if_over()
 
     def pause_writing(self) -> None:
-        """See asyncio. Who reads no answers asks for none."""
+        """See asyncio. Stop reading requests from a client that does not read responses."""
         self._full = True
         self._transport.pause_reading()
 
@@ -124,7 +124,7 @@ class Connection(asyncio.Protocol):
         self.flush()
 
     def _turn(self) -> None:
-        """Take in what is there, or as much as others can wait for."""
+        """Process buffered frames, up to a limit that is fair to other connections."""
         self._turning = False
         if self._full or self._cut_off or self._transport.is_closing():
             return
@@ -147,7 +147,7 @@ class Connection(asyncio.Protocol):
             self._loop.call_soon(self._turn)
 
     def flush(self) -> None:
-        """Have written what there is to say: all that is said until then leaves together."""
+        """Schedule a write. All output produced until then is sent together."""
         if not self._flushing:
             self._flushing = True
             self._loop.call_soon(self._flush)
@@ -162,16 +162,16 @@ class Connection(asyncio.Protocol):
             self.flush()
         self._end_if_left()
 
-    # Its end.
+    # Shutdown.
 
     def leave(self) -> None:
-        """Take no more calls, and end when those are answered that are under way."""
+        """Accept no new calls, and close when the calls in progress have finished."""
         if not self._transport.is_closing():
             self._session.leave()
             self.flush()
 
     def close(self) -> None:
-        """Say goodbye and end the connection, whatever is under way."""
+        """Send GOAWAY and close the connection, even with calls in progress."""
         if not self._transport.is_closing():
             self._session.close()
             self._transport.write(self._session.output(0))
@@ -180,13 +180,13 @@ class Connection(asyncio.Protocol):
             self.left.set()
 
     def abort(self) -> None:
-        """End the connection without waiting for anything."""
+        """Close the connection immediately."""
         self._transport.abort()
 
     def _cut(self, fault: ConnectionFault) -> None:
-        """Tell the client why its connection ends, and drop the rest of what it sends.
+        """Send the client the reason for the disconnect, and discard its further input.
 
-        Were that left unread, the kernel would take back what the client is told.
+        With unread input, the kernel would reset the connection and the reason would be lost.
         """
         _log.info("a client of gRPC was cut off", reason=str(fault))
         self._cut_off = True
@@ -195,13 +195,13 @@ class Connection(asyncio.Protocol):
         self._abort_later()
 
     def _abort_later(self) -> None:
-        """Who does not close its side, or reads nothing, would keep the connection open."""
+        """Abort after a delay, in case the client neither reads nor closes its side."""
         self._timers.append(
             self._loop.call_later(self._limits.linger_seconds, self._transport.abort)
         )
 
     def _end_if_left(self) -> None:
-        """End the connection where either side has taken leave and all calls are answered."""
+        """Close the connection once either side has sent GOAWAY and all calls have finished."""
         if (
             (self._session.parted or self._intake.leaving)
             and self._session.idle
@@ -214,13 +214,13 @@ class Connection(asyncio.Protocol):
             del self._among[self]
             self.ended.set()
 
-    # Looks at intervals: whether the client is there, and takes what it asked for.
+    # Periodic checks that the client is alive and reads its responses.
 
-    def _every(self, seconds: float, look: Callable[[], None]) -> None:
+    def _every(self, seconds: float, check: Callable[[], None]) -> None:
         def again(at: int) -> None:
             if not self._transport.is_closing():
                 self._timers[at] = self._loop.call_later(seconds, again, at)
-                look()
+                check()
 
         self._timers.append(self._loop.call_later(seconds, again, len(self._timers)))
 
@@ -251,15 +251,15 @@ class Connection(asyncio.Protocol):
     def begin(self, stream: Stream, headers: Headers) -> None:
         """See Calls."""
         metadata = tuple([(_text(name), _text(value)) for name, value in headers])
-        said = dict(metadata)
-        if not said.get("content-type", "").startswith("application/grpc"):
+        header_values = dict(metadata)
+        if not header_values.get("content-type", "").startswith("application/grpc"):
             self._session.end(stream, NOT_GRPC)
             return
-        # One whose client is gone counts until its handler has ended.
+        # A cancelled call still counts until its handler has finished.
         if len(self._calls) >= STREAMS_MAX:
             self._session.reset(stream, ErrorCodes.REFUSED_STREAM)
             return
-        handler = self._find(Details(said.get(":path", ""), metadata)) or _MISSING
+        handler = self._find(Details(header_values.get(":path", ""), metadata)) or _MISSING
         limit = self._limits.max_request_bytes
         call = ServerCall(
             self._session, self.flush, stream, handler, metadata, limit, self._memory, self._host

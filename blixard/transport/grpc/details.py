@@ -1,4 +1,4 @@
-"""An error as a google.rpc.Status, which the gRPC libraries of all languages can read."""
+"""Encodes an error as a google.rpc.Status, which gRPC libraries in all languages can read."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ DOMAIN = "blixard"
 
 
 def details_of(error: BlixardError, status: int) -> bytes:
-    """The encoded Status: ErrorInfo, and BadRequest for a field, and RetryInfo for a time.
+    """Return the encoded Status: ErrorInfo, plus BadRequest and RetryInfo where they apply.
 
-    :param status: the number of the status that the call ends with.
+    :param status: the numeric status with which the call ends.
     """
-    # Clients use this package too, and start without these.
+    # Imported late to keep client startup fast.
     from google.rpc import error_details_pb2 as kinds  # noqa: PLC0415
     from google.rpc import status_pb2  # noqa: PLC0415
 
@@ -26,8 +26,8 @@ def details_of(error: BlixardError, status: int) -> bytes:
     if error.retry_after is not None:
         details.append(kinds.RetryInfo())
         details[-1].retry_delay.FromNanoseconds(round(error.retry_after * 1e9))
-    whole = status_pb2.Status(code=status, message=error.message)
+    message = status_pb2.Status(code=status, message=error.message)
     for detail in details:
-        whole.details.add().Pack(detail)
-    data: bytes = whole.SerializeToString()
+        message.details.add().Pack(detail)
+    data: bytes = message.SerializeToString()
     return data

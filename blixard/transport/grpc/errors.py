@@ -1,4 +1,4 @@
-"""BlixardErrors as gRPC statuses with trailing metadata, and back."""
+"""Converts BlixardErrors to gRPC statuses with trailing metadata, and back."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ RETRY_AFTER_KEY = "blixard-retry-after"
 _STATUS = {code: grpc.StatusCode[name] for code, name in GRPC_STATUS.items()}
 _CODE = {status: code for code, status in _STATUS.items()}
 
-# Foreign clients refuse more than 8 KiB of trailing metadata and then lose the status too;
-# grpc percent-encodes the message, so a character may take twelve bytes.
+# Third-party clients reject more than 8 KiB of trailing metadata and then lose the status too. grpc
+# percent-encodes the message, so a character may take twelve bytes.
 _MESSAGE_BYTES_MAX = 6000
 _FIELD_BYTES_MAX = 500
 # The details repeat the message twice, in base64.
@@ -33,9 +33,9 @@ _DETAILED_BYTES_MAX = 1400
 def status_of(
     error: BlixardError, status: grpc.StatusCode | None = None
 ) -> tuple[grpc.StatusCode, str, tuple[tuple[str, str | bytes], ...]]:
-    """What to end a call with: status, details, trailing metadata.
+    """Return the status, details and trailing metadata with which to end a call.
 
-    :param status: in place of the one that belongs to the error's code.
+    :param status: overrides the status that belongs to the error's code.
     """
     status = status or _STATUS[error.code]
     message, field = _cut(error.message, _MESSAGE_BYTES_MAX), _cut(error.field, _FIELD_BYTES_MAX)
@@ -45,47 +45,47 @@ def status_of(
     if error.retry_after is not None:
         trailing.append((RETRY_AFTER_KEY, repr(float(error.retry_after))))
     if len(quote(message, safe=" ")) <= _DETAILED_BYTES_MAX:
-        told = BlixardError(error.code, message, field=field, retry_after=error.retry_after)
-        trailing.append((DETAILS_KEY, details_of(told, status.value[0])))
+        shortened = BlixardError(error.code, message, field=field, retry_after=error.retry_after)
+        trailing.append((DETAILS_KEY, details_of(shortened, status.value[0])))
     return status, message, tuple(trailing)
 
 
 def error_of(
     status: grpc.StatusCode, details: str, trailing: Iterable[tuple[str, str | bytes]]
 ) -> BlixardError | None:
-    """The BlixardError of a call that ended badly; None where the daemon did not say it.
+    """Return the BlixardError of a failed call, or None if the daemon did not send the error.
 
-    Without our metadata the status comes from gRPC itself: deadlines and size limits are
-    mapped, and for all others the caller must look at the connection.
+    A status without Blixard's metadata comes from gRPC itself. Deadline and size errors are still
+    mapped. For any other status, the caller must diagnose the connection.
     """
-    said = {key: value for key, value in trailing if isinstance(value, str)}
-    if CODE_KEY not in said:
+    metadata = {key: value for key, value in trailing if isinstance(value, str)}
+    if CODE_KEY not in metadata:
         if status in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED):
             return BlixardError(_CODE[status], details)
         return None
     known = {code.value: code for code in Code}
-    retry_after = said.get(RETRY_AFTER_KEY)
+    retry_after = metadata.get(RETRY_AFTER_KEY)
     return BlixardError(
-        known.get(said[CODE_KEY], _CODE.get(status, Code.INTERNAL)),
+        known.get(metadata[CODE_KEY], _CODE.get(status, Code.INTERNAL)),
         details,
-        field=unquote(said.get(FIELD_KEY, "")),
+        field=unquote(metadata.get(FIELD_KEY, "")),
         retry_after=None if retry_after is None else float(retry_after),
     )
 
 
 def said_now(call: Any) -> list[BlixardError]:
-    """The daemon's error in the status that a call has at this moment, if it has one."""
+    """Return the daemon's error from the call's current status, as a list of zero or one."""
     status = status_now(call)
     error = error_of(status.code(), status.details() or "", status.trailing_metadata() or ())
     return [] if error is None else [error]
 
 
 def status_now(call: Any) -> Any:
-    """The status that a call has at this moment, as the error that grpc would raise.
+    """Return the call's current status as the error that grpc would raise.
 
-    A write that fails because the call has ended makes grpc overwrite the call's status by an
-    INTERNAL of its own, so it must be read while it is there: at once. The three coroutines do
-    not wait once there is a status.
+    If a write fails because the call has ended, grpc overwrites the call's status with INTERNAL.
+    The status must therefore be read synchronously. The three coroutines do not suspend once a
+    status exists.
     """
     return grpc.aio.AioRpcError(
         _at_once(call.code()),
@@ -96,7 +96,7 @@ def status_now(call: Any) -> Any:
 
 
 def truest(ends: Iterable[Any], raised: Any) -> Any:
-    """Of the statuses that a call had, and what grpc raised at last, the one that says why."""
+    """Return the first status in `ends` that is not grpc's own INTERNAL, or else `raised`."""
     for status in ends:
         trailing = dict(status.trailing_metadata() or ())
         if CODE_KEY in trailing or status.code() is not grpc.StatusCode.INTERNAL:
@@ -114,23 +114,25 @@ def _at_once(coroutine: Coroutine[Any, Any, Any]) -> Any:
 
 
 def _cut(text: str, limit: int) -> str:
-    """`text`, or as much of its beginning as takes `limit` bytes percent-encoded."""
+    """Truncate `text` so that its percent-encoded form fits into `limit` bytes."""
     encoded = quote(text)
     if len(encoded) <= limit:
         return text
     kept = encoded[:limit]
     if "%" in kept[-2:]:
         kept = kept[: kept.rfind("%")]
-    # The cut may go through a character of several bytes; its rest is dropped.
+    # The cut may split a multi-byte character, which is then dropped.
     return unquote(kept, errors="ignore") + "…"
 
 
 @contextmanager
 def closing_is_a_failure(target: str) -> Iterator[None]:
-    """Around the wait for a call. When its channel is closed, grpc raises CancelledError in a task
-    that nobody has cancelled, and that task would end without a word.
+    """Turn the closing of a call's channel into an error.
 
-    :raises BlixardError: UNAVAILABLE in its place.
+    When the channel closes, grpc raises CancelledError in a task that was not cancelled. That task
+    would end silently.
+
+    :raises BlixardError: UNAVAILABLE instead of that CancelledError.
     """
     try:
         yield

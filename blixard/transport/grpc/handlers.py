@@ -1,4 +1,4 @@
-"""The method table as gRPC handlers: decode, dispatch, encode. No row has code of its own."""
+"""Generic gRPC handlers that decode, dispatch and encode every method of the method table."""
 
 from __future__ import annotations
 
@@ -38,16 +38,19 @@ CALLER_KEY = "blixard-caller"
 
 
 Identify = Callable[[Any], Origin]
-"""From a call's context to where it comes from. :raises BlixardError: UNAUTHENTICATED."""
+"""Returns a call's origin, given its context.
+:raises BlixardError: UNAUTHENTICATED.
+"""
 
 
 class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
-    """Every method of the table under ``/blixard.v1.<Service>/<Method>``.
+    """Serves every method of the table under ``/blixard.v1.<Service>/<Method>``.
 
-    Messages arrive as bytes and are decoded here, because grpc answers INTERNAL where its own
-    deserialiser fails.
+    Messages arrive as bytes and are decoded here, because grpc responds with INTERNAL if its own
+    deserializer fails.
 
-    :param pulse: whether quiet streams show that they live; between members there is no proxy.
+    :param pulse: send keepalive items on idle streams. Not needed between nodes, which use no
+        proxy.
     """
 
     def __init__(
@@ -71,7 +74,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         }
 
     def service(self, details: Any) -> Any:
-        """The handler of a path; None leaves it to other generic handlers."""
+        """Return the handler for a path, or None to leave the path to other generic handlers."""
         path: str = details.method
         if path in self._handlers or not path.startswith(f"/{PACKAGE}."):
             return self._handlers.get(path)
@@ -141,7 +144,9 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         return bidirectional
 
     async def _answer(self, call: Call, context: Any) -> None:
-        """Send a stream's items. :raises ConnectionError: where the caller has stopped reading."""
+        """Send a stream's items.
+        :raises ConnectionError: if the caller has stopped reading.
+        """
         begin = partial(context.send_initial_metadata, ())
         pulse = Pulse(call.method, self._limits, begin, partial(self._write, context))
         if self._pulse:
@@ -164,7 +169,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
                     self._identify(context)
                     find_method(path.removeprefix(f"/{PACKAGE}."))
             except BlixardError as error:
-                # The status is the one that gRPC prescribes; our code stays that of every wire.
+                # Use the status that gRPC prescribes, but the same Blixard code as elsewhere.
                 missing = error.code is Code.NOT_FOUND
                 await abort(context, error, grpc.StatusCode.UNIMPLEMENTED if missing else None)
 
@@ -195,7 +200,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         )
 
     async def _next(self, frames: AsyncIterator[bytes]) -> bytes | None:
-        """The next frame of a caller who owes one; None where there are no more."""
+        """Return the next frame within the read timeout, or None at the end of the stream."""
         try:
             async with asyncio.timeout(self._limits.read_seconds):
                 return await anext(frames, None)
@@ -219,8 +224,8 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         while True:
             data = await self._next(frames)
             if data is None:
-                # gRPC ends the frames of a caller that died as it ends those of one that is
-                # done: without a mark, half an image would pass for a whole one.
+                # gRPC ends the stream in the same way whether the caller died or finished. Without
+                # an end marker, a truncated image would pass as complete.
                 raise BlixardError(
                     Code.UNAVAILABLE, "the upload ended without the empty frame that completes it"
                 )
@@ -235,10 +240,11 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
 
 
 async def _items(method: Method, frames: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
-    """What a caller sends; it may be silent as long as it likes.
+    """Yield the caller's items, with no read timeout.
 
-    Their end may also be the caller's: then the call is cancelled besides. grpc tells of the two in
-    any order, so a handler that ends with its items can be done, and counted as such, before.
+    The items also end if the caller disconnects, which cancels the call as well. grpc reports the
+    two events in any order, so a handler that ends with its input may be counted as successful
+    before the cancellation arrives.
     """
     async for data in frames:
         yield convert.decode(method.request, data)
@@ -257,14 +263,14 @@ def _frame(method: Method, data: bytes) -> Any:
 async def abort(
     context: Any, error: BlixardError | ConnectionError, status: grpc.StatusCode | None = None
 ) -> bytes:
-    """End the call with an error's status, or with this one; `abort` always raises."""
+    """End the call with `error`, optionally overriding its status. Always raises."""
     if isinstance(error, ConnectionError):
         error = BlixardError(Code.DEADLINE_EXCEEDED, str(error))
     status, details, trailing = status_of(error, status)
     try:
         await context.abort(status, details, trailing)
     except grpc.aio.InternalError as gone:
-        # The caller has cancelled or its deadline has passed: there is nobody to tell.
+        # The caller has cancelled or its deadline has passed, so the error cannot be delivered.
         raise asyncio.CancelledError from gone
     return b""
 

@@ -1,7 +1,7 @@
-"""grpc.health.v1 from the daemon's own readiness.
+"""Implements grpc.health.v1 from the daemon's readiness.
 
-grpcio-health-checking's servicer wants to be told of changes; ours asks the dispatcher, so
-that it cannot be out of date.
+The servicer of grpcio-health-checking must be notified of changes. This servicer queries the
+dispatcher instead, so its answer is never stale.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from blixard.services.call import Dispatcher
 
-# Readiness is a question without a change event; watchers see a change within this time.
+# Readiness has no change event, so watchers poll at this interval.
 _WATCH_SECONDS = 1.0
 
 
 class Health(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc has no types
-    """SERVING while the daemon is ready, for the whole ("") and for each service."""
+    """Reports SERVING while the daemon is ready, for the server ("") and for each service."""
 
     def __init__(self, dispatcher: Dispatcher, services: frozenset[str]) -> None:
         self._dispatcher = dispatcher
@@ -28,11 +28,11 @@ class Health(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc has n
         self._closing = asyncio.Event()
 
     def close(self) -> None:
-        """Tell watchers NOT_SERVING and end their streams."""
+        """Send NOT_SERVING to watchers and end their streams."""
         self._closing.set()
 
     async def Check(self, request: Any, context: Any) -> Any:  # noqa: N802 - the protocol's name
-        """The state of one service; NOT_FOUND for one that is not served here."""
+        """Return the status of one service, or NOT_FOUND if it is not served here."""
         if request.service not in self._services:
             await context.abort(grpc.StatusCode.NOT_FOUND, f"no service {request.service!r} here")
         return health_pb2.HealthCheckResponse(status=self._status(request.service))
@@ -42,7 +42,7 @@ class Health(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc has n
         request: Any,
         context: Any,
     ) -> AsyncGenerator[Any, None]:
-        """The state now and whenever it changes."""
+        """Yield the current status and every change."""
         last = None
         while True:
             status = self._status(request.service)

@@ -1,7 +1,7 @@
-"""A gRPC server for asyncio: whose calls each handler has, and which clients there are.
+"""A gRPC server on asyncio: routes calls to handlers and tracks the connections.
 
-grpc's own takes twice as much processor time a call, most of it in handing each of a call's steps
-from its threads to the event loop (docs/decisions/032).
+grpc's own server needs twice the CPU time per call, mostly to pass each step of a call from its
+threads to the event loop (docs/decisions/032).
 """
 
 from __future__ import annotations
@@ -23,15 +23,14 @@ from blixard.transport.grpc.turns import Turns
 from blixard.transport.limits import Limits
 
 CONNECTIONS_MAX = 8192
-"""So many connections are open at once: then the oldest without a call has to go."""
+"""Maximum number of open connections. At the limit, the oldest idle connection is closed."""
 
 _LAST_WORDS_SECONDS = 0.2
-"""How long a server that stops waits for clients to read what is on its way, and to hang up."""
+"""How long a stopping server waits for clients to read the remaining output and disconnect."""
 
 
 class Listener:
-    """Serves generic handlers of grpc's on any number of sockets. The first that knows a path
-    has it."""
+    """Serves grpc generic handlers on any number of sockets. The first matching handler wins."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -42,26 +41,26 @@ class Listener:
         self._memory: WeakValueDictionary[str, Allowance] = WeakValueDictionary()
 
     def add_generic_rpc_handlers(self, handlers: Iterable[grpc.GenericRpcHandler]) -> None:
-        """As grpc.aio.Server has it: generated code calls this."""
+        """Register handlers, as grpc.aio.Server does. Generated code calls this method."""
         self._handlers.extend(handlers)
 
     def add_registered_method_handlers(self, service: str, handlers: Any) -> None:
-        """Generated code tells the same handlers in this way too."""
+        """Do nothing: generated code also registers these handlers as generic handlers."""
 
     def listen(self, listener: socket.socket, context: ssl.SSLContext | None = None) -> None:
-        """Accept connections at a socket that is bound."""
+        """Start accepting connections on a bound socket."""
         self._acceptor.listen(listener, context)
 
     async def close(self, grace_seconds: float) -> None:
-        """Stop accepting, let calls finish for so long, cancel the rest."""
+        """Stop accepting, let calls finish for `grace_seconds`, and cancel the rest."""
         await self._acceptor.close()
-        there = tuple(self._connections)
-        for connection in there:
+        connections = tuple(self._connections)
+        for connection in connections:
             connection.leave()
-        await _all(grace_seconds, [connection.left for connection in there])
-        for connection in there:
+        await _all(grace_seconds, [connection.left for connection in connections])
+        for connection in connections:
             connection.close()
-        ended = [connection.ended for connection in there]
+        ended = [connection.ended for connection in connections]
         await _all(_LAST_WORDS_SECONDS, ended)
         for connection in tuple(self._connections):
             connection.abort()
@@ -85,7 +84,7 @@ class Listener:
 
 
 async def _all(seconds: float | None, events: Iterable[asyncio.Event]) -> None:
-    """Wait for all of them, but not longer than this."""
+    """Wait for all events, for at most `seconds`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             for event in events:

@@ -1,4 +1,4 @@
-"""gRPC's messages in the data of a stream: a byte for compression, four for the length, then it.
+"""gRPC message framing: a compression flag byte, a four-byte length, and the message.
 
 gRPC over HTTP/2: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md
 """
@@ -15,7 +15,7 @@ _PACKED = frozenset(("deflate", "gzip"))
 
 
 class Refused(Exception):
-    """A call ends with this status, which gRPC itself gives: no handler of ours has said it."""
+    """Ends a call with a status from the gRPC layer rather than from a Blixard handler."""
 
     def __init__(self, status: grpc.StatusCode, details: str) -> None:
         super().__init__(details)
@@ -24,15 +24,15 @@ class Refused(Exception):
 
 
 def framed(message: bytes) -> bytes:
-    """A message with its prefix."""
+    """Return a message with its prefix."""
     return b"\x00" + len(message).to_bytes(4, "big") + message
 
 
 class Assembler:
-    """Puts the messages of one stream together.
+    """Reassembles the messages of one stream.
 
-    :param limit: the longest one, in bytes, packed or not.
-    :param encoding: how those are packed that say that they are: the call's ``grpc-encoding``.
+    :param limit: the maximum message size in bytes, both compressed and uncompressed.
+    :param encoding: the call's ``grpc-encoding``, which applies to messages flagged as compressed.
     """
 
     def __init__(self, limit: int, encoding: str = "") -> None:
@@ -40,11 +40,13 @@ class Assembler:
         self._encoding = encoding
         self._pieces: list[bytes] = []
         self.size = 0
-        """Bytes that it holds: the beginning of a message."""
+        """Buffered bytes of an incomplete message."""
         self._wanted = _PREFIX_BYTES
 
     def add(self, data: bytes) -> list[bytes]:
-        """The messages that are whole now. :raises Refused: for one too long, or not readable."""
+        """Return the newly completed messages.
+        :raises Refused: if one is too long or invalid.
+        """
         self.size += len(data)
         if self.size < self._wanted:
             self._pieces.append(data)

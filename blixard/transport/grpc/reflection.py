@@ -1,7 +1,7 @@
-"""Server reflection, in its versions v1 and v1alpha.
+"""Serves gRPC server reflection, versions v1 and v1alpha.
 
-The two have the same messages under other names, and grpcio-reflection knows v1alpha alone: its
-servicer answers for both.
+Both versions have the same messages under different names. grpcio-reflection supports only v1alpha,
+so its servicer handles both.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 import grpc
 from google.protobuf import descriptor_pb2, descriptor_pool
-from google.rpc import error_details_pb2  # noqa: F401 - for who wants to show an error's details
+from google.rpc import error_details_pb2  # noqa: F401 - lets clients decode error details
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from blixard.schema.descriptors import pool
@@ -23,7 +23,7 @@ _NAMES = (reflection.SERVICE_NAME, reflection.SERVICE_NAME.replace("v1alpha", "v
 
 
 def add_reflection(listener: Listener, services: Iterable[str]) -> None:
-    """Have a listener describe these services, and reflection itself."""
+    """Add reflection for these services, and for reflection itself, to a listener."""
     servicer = reflection.aio.ReflectionServicer((*services, *_NAMES), pool=_Descriptors())
     handler = grpc.stream_stream_rpc_method_handler(
         servicer.ServerReflectionInfo,
@@ -37,33 +37,40 @@ def add_reflection(listener: Listener, services: Iterable[str]) -> None:
 
 
 class _Descriptors:
-    """The lookups that grpcio-reflection makes, over all pools.
+    """The lookups that grpcio-reflection makes, across all descriptor pools.
 
-    The package's protobuf types live in a pool of their own; health and reflection itself are
-    registered by their libraries in the default one.
+    Blixard's protobuf types have their own pool. The health and reflection libraries register their
+    types in the default pool.
     """
 
     def FindFileByName(self, name: str) -> Any:  # noqa: N802 - DescriptorPool's name
-        """:raises KeyError: where no pool has it."""
+        """Return a file by name.
+        :raises KeyError: if no pool has the file.
+        """
         return _found("FindFileByName", name)
 
     def FindFileContainingSymbol(self, symbol: str) -> Any:  # noqa: N802 - as above
-        """:raises KeyError: where no pool has it. To a pool, a method is no symbol."""
+        """Return the file that defines a symbol or a method, which pools do not index.
+
+        :raises KeyError: if no pool has the symbol.
+        """
         with suppress(KeyError):
             return _found("FindFileContainingSymbol", symbol)
         service, _, method = symbol.rpartition(".")
         return _found("FindServiceByName", service).methods_by_name[method].containing_service.file
 
     def FindMessageTypeByName(self, name: str) -> Any:  # noqa: N802 - as above
-        """:raises KeyError: where no pool has it."""
+        """Return a message type by name.
+        :raises KeyError: if no pool has the type.
+        """
         return _found("FindMessageTypeByName", name)
 
     def FindExtensionByNumber(self, message: Any, number: int) -> Any:  # noqa: N802 - as above
-        """:raises KeyError: always: no message of ours has extensions."""
+        """Always raise KeyError: no Blixard message has extensions."""
         raise KeyError(f"{message.full_name} has no extension {number}")
 
     def FindAllExtensions(self, message: Any) -> list[Any]:  # noqa: N802 - as above
-        """No message of ours has extensions."""
+        """Return an empty list: no Blixard message has extensions."""
         return []
 
 
@@ -76,7 +83,7 @@ def _found(lookup: str, name: str) -> Any:
 
 @cache
 def _version_1() -> descriptor_pool.DescriptorPool:
-    """A pool with the description of v1."""
+    """Return a pool with the v1 descriptors, derived from v1alpha."""
     file = descriptor_pb2.FileDescriptorProto.FromString(reflection_pb2.DESCRIPTOR.serialized_pb)
     file.name, file.package = "grpc/reflection/v1/reflection.proto", "grpc.reflection.v1"
     file.ClearField("options")

@@ -1,4 +1,4 @@
-"""The gRPC server: addresses, credentials, and what is served beside the method table."""
+"""The gRPC API server: listeners, authentication, and the health and reflection services."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class GrpcServer:
         self._published: list[PublishedSocket] = []
 
     async def listen_unix(self, path: str | Path, *, group: str | None = None) -> None:
-        """Accept whoever may open `path`: 0660, of `group`, before anybody can connect.
+        """Listen on `path`. The socket gets mode 0660 and `group` before anyone can connect.
 
         :raises BlixardError: as PublishedSocket.claim.
         """
@@ -72,11 +72,11 @@ class GrpcServer:
         self._published.append(published)
 
     async def listen_tls(self, host: str, port: int, *, certificate: bytes, key: bytes) -> int:
-        """Accept callers with a token. Returns the port, which the kernel chose where it was 0.
+        """Listen for TLS callers with a token. Return the port (kernel-chosen if `port` is 0).
 
-        :param certificate: PEM chain, the server's own certificate first.
-        :param key: its private key, PEM.
-        :raises BlixardError: FAILED_PRECONDITION where the address cannot be had.
+        :param certificate: the PEM chain, leaf first.
+        :param key: the private key in PEM.
+        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self.present(certificate, key)
         sock = await asyncio.to_thread(tcp_listener, host, port)
@@ -85,7 +85,7 @@ class GrpcServer:
         return chosen
 
     def present(self, certificate: bytes, key: bytes) -> None:
-        """Show this certificate on connections from now on; PEM, as for `listen_tls`."""
+        """Present this certificate on future connections. PEM, as for `listen_tls`."""
         load_pems(self._context, certificate, key)
 
     async def close(self, grace_seconds: float = 5.0) -> None:
@@ -120,13 +120,13 @@ class GrpcServer:
 
 
 class _TokenGate(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
-    """Health and reflection want a token as everything else does; the methods ask themselves."""
+    """Requires a token for health and reflection. API methods authenticate on their own."""
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
 
     def service(self, details: Any) -> Any:
-        """What refuses a call without a token; None leaves it to the next handler."""
+        """Return a handler that rejects an unauthorized call, or None to pass the call on."""
         if details.method.startswith(f"/{PACKAGE}."):
             return None
         authorization = dict(details.invocation_metadata).get("authorization")

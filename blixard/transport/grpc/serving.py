@@ -1,4 +1,4 @@
-"""One call at the server: what its handler sees of it, and how the handler's end is told."""
+"""One server-side gRPC call: the handler's context, its request stream and its final status."""
 
 from __future__ import annotations
 
@@ -22,12 +22,11 @@ from blixard.transport.grpc.status import ANSWER, DONE, ending, timeout_of
 from blixard.transport.limits import MIB
 
 AHEAD_BYTES = 4 * MIB
-"""What may come in on a call that sends a stream before its handler reads it: 40 MB/s over a line
-that takes 0.1 s there and back."""
+"""The extra receive window of a client-streaming call: 40 MB/s at a round-trip time of 0.1 s."""
 
 _FIRST_SECONDS = 1.0
 _OBJECT_BYTES = 64
-"""What a message takes besides its own: there may be very many, and empty."""
+"""Overhead charged per message, because a client can send very many empty messages."""
 
 _log = structlog.get_logger(__name__)
 
@@ -35,7 +34,7 @@ Metadata = tuple[tuple[str, str], ...]
 
 
 class _Aborted(Refused):
-    """A handler has ended its call."""
+    """Raised when a handler aborts its call."""
 
     def __init__(
         self, status: grpc.StatusCode, details: str, trailing: Iterable[tuple[str, str | bytes]]
@@ -45,16 +44,16 @@ class _Aborted(Refused):
 
 
 class ServerCall:
-    """A call. To its handler it is the context, and the requests where these are a stream.
+    """A call. Serves as the handler's context and, if requests are streamed, as their iterator.
 
-    Both are as grpc.aio has them, as far as handlers here use them.
+    Both roles follow the grpc.aio interface, as far as Blixard's handlers use it.
 
-    :param session: brings what is said to the client; `flush` has it written.
-    :param handler: grpc's RpcMethodHandler, with coroutines.
-    :param metadata: the headers that came with the call.
-    :param limit: the longest message that is taken, in bytes.
-    :param memory: what the caller may have us hold.
-    :param host: the address that the connection comes from; empty on a Unix socket.
+    :param session: queues output for the client; `flush` schedules the write.
+    :param handler: a grpc RpcMethodHandler with coroutines.
+    :param metadata: the request headers.
+    :param limit: the maximum message size in bytes.
+    :param memory: the caller's memory budget.
+    :param host: the source address of the connection; empty on a Unix socket.
     """
 
     def __init__(
@@ -76,11 +75,11 @@ class ServerCall:
         self._metadata = metadata
         self._memory = memory
         self._messages: deque[bytes] = deque()
-        # Bytes: told by the client since it may send on, of whole messages, and counted as held.
+        # Byte counts: not yet credited to the window, in complete messages, charged to the budget.
         self._unread = self._whole = self._kept = 0
         self._refusal: Refused | None = None
         self._task: asyncio.Task[Any] | None = None
-        # Requests may be read while an answer is written, by another task.
+        # Separate futures, because one task may read requests while another writes responses.
         self._arrival: asyncio.Future[None] | None = None
         self._room: asyncio.Future[None] | None = None
         self._heard = self._begun = self._stuck = False
@@ -98,10 +97,10 @@ class ServerCall:
         if handler.request_streaming:
             session.widen(stream, AHEAD_BYTES)
 
-    # What the connection tells.
+    # Events from the connection.
 
     def take(self, data: bytes) -> None:
-        """The client has sent this."""
+        """Buffer data from the client."""
         if self._refusal is not None:
             return
         self._heard = True
@@ -115,29 +114,29 @@ class ServerCall:
             self._refuse(refusal)
         except BlixardError as error:
             self._refuse(_Aborted(*status_of(error)))
-        # What nobody reads is kept, and no more is asked for.
+        # Backpressure: do not reopen the window while messages are unread.
         if not self._messages:
             self._read()
         _wake(self._arrival)
 
     def sent(self) -> None:
-        """What was written has gone out."""
+        """Wake the writer, because its data has been sent."""
         _wake(self._room)
 
     def release(self) -> None:
-        """Its handler has ended: hold nothing of it any more."""
+        """Release the call's timer and memory after the handler has finished."""
         if self._timer is not None:
             self._timer.cancel()
         self._keep(0)
 
-    # What the handler sees.
+    # The handler's interface.
 
     def invocation_metadata(self) -> Metadata:
-        """The headers that came with the call."""
+        """Return the request headers."""
         return self._metadata
 
     def time_remaining(self) -> float | None:
-        """Seconds until the client gives up; None where it does not."""
+        """Return the seconds until the client's deadline, or None if there is no deadline."""
         if self._deadline is None:
             return None
         return max(0.0, self._deadline - asyncio.get_running_loop().time())
@@ -152,14 +151,14 @@ class ServerCall:
         raise _Aborted(status, details, trailing_metadata)
 
     async def send_initial_metadata(self, metadata: tuple[()]) -> None:
-        """Send the headers, unless they have left."""
+        """Send the response headers unless already sent."""
         self._begin()
         self._flush()
 
     async def write(self, message: bytes) -> None:
-        """Send a message; returns when the client has room for the next."""
+        """Send a message, and wait until flow control permits the next."""
         self._send(message)
-        # By then what was sent has left, where the client has room for it.
+        # Yield once, so that the flush sends the data if flow control permits.
         await asyncio.sleep(0)
         while self._stream.waiting and not self._stream.closed:
             self._room = asyncio.get_running_loop().create_future()
@@ -173,7 +172,7 @@ class ServerCall:
         return self
 
     async def __anext__(self) -> Any:
-        """The next request."""
+        """Return the next request."""
         while not self._messages:
             if self._stream.ended:
                 raise StopAsyncIteration
@@ -186,10 +185,10 @@ class ServerCall:
         read = self._handler.request_deserializer
         return message if read is None else read(message)
 
-    # Its life.
+    # Lifecycle.
 
     async def run(self) -> None:
-        """Have the handler answer, and tell the client how that ended."""
+        """Run the handler and send the final status to the client."""
         self._task = asyncio.current_task()
         try:
             last = await self._last()
@@ -203,7 +202,7 @@ class ServerCall:
         self._flush()
 
     async def _last(self) -> Headers:
-        """The headers that end the call."""
+        """Run the handler and return the trailers."""
         try:
             if self._refusal is not None:
                 raise self._refusal
@@ -231,15 +230,17 @@ class ServerCall:
             return
         items = (handler.stream_stream or handler.unary_stream)(request, self)
         if not isinstance(items, AsyncGenerator):
-            await items  # a coroutine, which writes by itself
+            await items  # a coroutine that writes its responses directly
             return
         async with aclosing(items):
             async for item in items:
                 await self.write(self._written(item))
 
     async def _hear(self) -> None:
-        """Wait a moment for a client's first request: grpc's client loses the status of a call that
-        ends while it sends that."""
+        """Wait briefly for the client's first request.
+
+        grpc's client loses the status of a call that ends while the client sends that request.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(_FIRST_SECONDS):
                 while not self._heard and not self._stream.ended:
@@ -273,13 +274,16 @@ class ServerCall:
         self._refuse(Refused(grpc.StatusCode.DEADLINE_EXCEEDED, "the call's time is over"))
 
     def _read(self) -> None:
-        """The client may send on."""
+        """Credit the consumed bytes to the client's flow control window."""
         unread, self._unread = self._unread, 0
         self._session.consumed(self._stream, unread)
         self._flush()
 
     def _keep(self, count: int) -> None:
-        """Hold so many bytes. :raises BlixardError: RESOURCE_EXHAUSTED where these are too many."""
+        """Set the call's memory charge to `count` bytes.
+
+        :raises BlixardError: RESOURCE_EXHAUSTED if the caller's budget is used up.
+        """
         if count > self._kept:
             self._memory.spend(count - self._kept)
         else:

@@ -1,4 +1,4 @@
-"""The headers that begin and end an answer of gRPC's, and those of a request that it reads."""
+"""Builds gRPC response headers and trailers, and parses ``grpc-timeout``."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from hpack import NeverIndexedHeaderTuple
 from blixard.transport.grpc.http2.stream import Headers
 
 ANSWER: Headers = ((b":status", b"200"), (b"content-type", b"application/grpc"))
-"""What begins an answer with messages."""
+"""The headers that start a response."""
 
 DONE: Headers = ((b"grpc-status", b"0"),)
-"""What ends a call that went well."""
+"""The trailers of a successful call."""
 
 NOT_GRPC: Headers = ((b":status", b"415"),)
-"""The whole answer to a request that is none of gRPC's."""
+"""The complete response to a request that is not gRPC."""
 
-_DETAILS_BYTES_MAX = 8000  # a block has to fit into one frame, and clients take 8 KiB
+_DETAILS_BYTES_MAX = 8000  # a header block must fit into one frame, and clients accept 8 KiB
 _PRINTABLE = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 _TIMEOUT = re.compile(r"(\d{1,8})([HMSmun])")
@@ -35,15 +35,17 @@ def ending(
     *,
     alone: bool,
 ) -> Headers:
-    """The headers that end a call. :param alone: nothing was sent before them."""
-    said = quote(details, safe=_PRINTABLE)
-    if len(said) > _DETAILS_BYTES_MAX:
-        said = re.sub(r"%.?$", "", said[:_DETAILS_BYTES_MAX])
+    """Return a call's trailers.
+    :param alone: no headers were sent before (trailers-only).
+    """
+    message = quote(details, safe=_PRINTABLE)
+    if len(message) > _DETAILS_BYTES_MAX:
+        message = re.sub(r"%.?$", "", message[:_DETAILS_BYTES_MAX])
     return (
         *(ANSWER if alone else ()),
         (b"grpc-status", b"%d" % status.value[0]),
-        # Not kept in the table that both sides have: a client may make that as large as it likes.
-        NeverIndexedHeaderTuple(b"grpc-message", said.encode()),
+        # Keep these out of the HPACK dynamic table, whose size the client controls.
+        NeverIndexedHeaderTuple(b"grpc-message", message.encode()),
         *(NeverIndexedHeaderTuple(key.encode(), _written(value)) for key, value in trailing),
     )
 
@@ -53,6 +55,6 @@ def _written(value: str | bytes) -> bytes:
 
 
 def timeout_of(text: str) -> float | None:
-    """The seconds of a ``grpc-timeout``; None for what is none."""
+    """Return a ``grpc-timeout`` value in seconds, or None if the value is invalid."""
     found = _TIMEOUT.fullmatch(text)
     return None if found is None else int(found[1]) * _SECONDS[found[2]]

@@ -1,25 +1,27 @@
-"""How much one client may send before others have their turn."""
+"""Limits how many frames of one client are processed before other clients get a turn."""
 
 from __future__ import annotations
 
 FRAMES_SHARED = 32
-"""Where several clients are busy: 8 calls, mostly."""
+"""Frames per turn when several clients are active; typically 8 calls."""
 
 FRAMES_ALONE = 128
-"""Where one is: its writes go to the log in larger batches then, and more of them a second."""
+"""Frames per turn for a single active client. Larger log batches raise its write throughput."""
 
 _ALONE_SECONDS = 0.1
 
 
 class Turns:
-    """Of the clients of one server."""
+    """Tracks whether one or several clients of a server are active."""
 
     def __init__(self) -> None:
         self._last: object = None
         self._alone_from = 0.0
 
     def frames(self, client: object, now: float) -> int:
-        """How many frames a client may have taken in now. :param now: in seconds."""
+        """Return how many of the client's frames may be processed.
+        :param now: in seconds.
+        """
         if client is not self._last:
             self._last = client
             self._alone_from = now + _ALONE_SECONDS

@@ -1,4 +1,4 @@
-"""Why a client's connection has to end."""
+"""The exception that terminates a client's connection."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from h2.errors import ErrorCodes
 
 
 class ConnectionFault(Exception):
-    """The client broke the protocol, or asks too much of it: its connection has to end.
+    """The client violated the protocol or exceeded a limit, and must be disconnected.
 
-    :param reason: what it is told, RFC 9113, section 7.
+    :param reason: the error code sent to the client (RFC 9113, section 7).
     """
 
     def __init__(self, reason: ErrorCodes, message: str) -> None:

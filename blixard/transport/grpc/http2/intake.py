@@ -1,8 +1,8 @@
-"""What has come from a client and is not dealt with yet: given on in turns, by whole frames.
+"""Buffers a client's input and passes it to h2 in limited batches of complete frames.
 
-h2 takes in all that it is given at once, at 10 to 100 microseconds a frame: a read of 256 KiB may
-have 28,000. So frames are counted out here, before they cost anything. Of a frame only its length
-and its kind are looked at (RFC 9113, section 4.1); what it means is h2's to say.
+h2 processes all its input at once, at 10 to 100 microseconds per frame, and a read of 256 KiB can
+hold 28,000 frames. Frames are therefore counted here, before they cost anything. Only the frame
+header is inspected (RFC 9113, section 4.1); h2 interprets the frames.
 """
 
 from __future__ import annotations
@@ -12,14 +12,15 @@ from h2.errors import ErrorCodes
 from blixard.transport.grpc.http2.faults import ConnectionFault
 
 PAYLOAD_BYTES_MAX = 32_768
-"""The longest frame that we allow. Each costs the same, so uploads come in few and long ones; a
-client that never ends one has us hold this much."""
+"""Maximum frame size. The cost is per frame, so uploads benefit from large frames. A client that
+never completes a frame makes the server buffer this much.
+"""
 
 BLOCK_BYTES_MAX = 64 * 1024
-"""The longest packed headers of one call, over all their frames."""
+"""Maximum size of one call's compressed headers, across all their frames."""
 
 NOISE_MAX = 10_000
-"""So many frames that carry nothing, as pings and calls taken back, may come between two looks."""
+"""Maximum number of frames without payload, such as pings and resets, per check interval."""
 
 _PREFACE_BYTES = 24
 _HEAD_BYTES = 9
@@ -28,7 +29,7 @@ _END_STREAM = 1
 
 
 class Intake:
-    """Bytes in by `add`, whole frames out by `take`. `more`: there are some for another turn."""
+    """Buffers bytes (`add`) and returns complete frames (`take`). `more`: input remains."""
 
     def __init__(self) -> None:
         self._data = b""
@@ -37,25 +38,25 @@ class Intake:
         self._noise = 0
         self.more = False
         self.leaving = False
-        """The client has said that it will begin no more calls."""
+        """Whether the client has sent GOAWAY and so will start no more calls."""
 
     @property
     def begun(self) -> bool:
-        """Whether the client has said what HTTP/2 begins with."""
+        """Whether the client has sent the HTTP/2 connection preface."""
         return not self._preface
 
     def add(self, data: bytes) -> None:
-        """The client has sent this."""
+        """Buffer bytes from the client."""
         self._data = self._data + data if self._data else data
 
     def look(self) -> None:
-        """Forgive the noise so far: called at intervals."""
+        """Reset the count of frames without payload. Called periodically."""
         self._noise = 0
 
     def take(self, frames: int) -> bytes:
-        """What h2 is to be given in this turn: at most so many frames.
+        """Return at most `frames` complete frames for h2.
 
-        :raises ConnectionFault: for a client that sends too long frames, or too many in vain.
+        :raises ConnectionFault: if a frame is too long, or too many frames have no payload.
         """
         data, kept = self._data, []
         size = len(data)
@@ -74,7 +75,7 @@ class Intake:
             kind = data[at + 3]
             self._count(kind, data[at + 4], length)
             if kind == _GOAWAY:
-                # h2 would end the connection, and the calls that the client still waits for.
+                # Hide GOAWAY from h2, which would also end the calls in progress.
                 self.leaving = True
                 kept.append(data[begin:at])
                 begin = end

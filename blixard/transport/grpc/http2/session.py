@@ -1,7 +1,7 @@
-"""One client's connection: the state machine of h2, and what waits until the client takes it.
+"""One client's HTTP/2 session: the h2 state machine and the output that waits for the client.
 
-h2 keeps the rules of HTTP/2. Here is what it leaves to its user: who hears of which event, and how
-much is sent and taken when (RFC 9113, section 5.2).
+h2 enforces the protocol. This module does what h2 leaves to its user: event dispatch and flow
+control (RFC 9113, section 5.2).
 """
 
 from __future__ import annotations
@@ -25,59 +25,60 @@ from blixard.transport.grpc.http2.stream import WINDOW_BYTES, Headers, Stream
 from blixard.transport.limits import MIB
 
 STREAMS_MAX = 1024
-"""So many calls a client may have under way on one connection."""
+"""Maximum number of concurrent calls on one connection."""
 
 HEADERS_BYTES_MAX = 32 * 1024
-"""Longest list of headers, as RFC 9113 counts them."""
+"""Maximum header list size, as RFC 9113 counts it."""
 
 _CONNECTION_WINDOW_BYTES = 16 * MIB
-"""What it may send ahead on all its streams; what is kept is counted by its allowance."""
+"""The flow control window across all streams. The client's allowance limits buffered data."""
 
 PART_BYTES = 16_384
-"""The longest frame that is sent, which every client takes."""
+"""The largest frame that is sent. Every client accepts this size."""
 
 _HELLO, _FAREWELL = b"blixard?", b"blixard!"
 
-# It would tell every header that it reads, and tokens are headers.
+# At debug level hpack logs every header, including tokens.
 logging.getLogger("hpack").setLevel(logging.INFO)
 
-# h2 has each frame that arrives describe itself, for a log that it does not write: all bytes of it
-# in hexadecimal, of which 20 digits would be shown.
+# h2 calls repr on every received frame, for a log that it does not write. That repr converts the
+# complete payload to hexadecimal in order to show 20 digits.
 type.__setattr__(Frame, "__repr__", object.__repr__)
 
 
 class Calls(Protocol):
-    """Who hears what a client does with its streams. May send from within."""
+    """Receives a session's stream events. The callbacks may send on the session."""
 
     def begin(self, stream: Stream, headers: Headers) -> None:
-        """A client opens a stream."""
+        """Handle a stream that the client has opened."""
         ...
 
     def take(self, stream: Stream, data: bytes) -> None:
-        """It sends on a stream. `stream.ended` says whether that was all."""
+        """Handle data on a stream. `stream.ended` is true if this is the last data."""
         ...
 
     def broken(self, stream: Stream) -> None:
-        """It wants no answer on a stream any more, or has taken none for too long."""
+        """Handle a stream that the client has reset, or has not read for too long."""
         ...
 
     def sent(self, stream: Stream) -> None:
-        """What waited for the client on a stream has gone out."""
+        """Handle a stream whose buffered output has been sent."""
         ...
 
 
 class _Connection(H2Connection):
     MAX_CLOSED_STREAMS = 4 * STREAMS_MAX
-    """How many streams h2 remembers the end of: 65,536 by itself, at 200 bytes each."""
+    """How many closed streams h2 remembers. The default is 65,536, at 200 bytes each."""
 
     _exact_from = 0
 
     @property
     def open_inbound_streams(self) -> int:
-        """At most so many streams are open.
+        """An upper bound on the number of open streams.
 
-        h2 asks for each new stream, and then looks at all others; here it does when there are twice
-        as many as the last time, or as many as there may be.
+        h2 reads this property for each new stream and would scan all streams each time. This
+        override scans only when the count has doubled since the last scan, or has reached the
+        limit.
         """
         count = len(self.streams)
         if count >= self._exact_from:
@@ -87,16 +88,16 @@ class _Connection(H2Connection):
 
 
 class Session:
-    """`receive` what arrives, write what `output` gives.
+    """An HTTP/2 session. Pass input to `receive`, and write what `output` returns.
 
-    :param memory: what this client may have us hold.
+    :param memory: this client's memory budget.
     """
 
     def __init__(self, calls: Calls, memory: Allowance) -> None:
         self._calls = calls
         self._memory = memory
         self._streams: dict[int, Stream] = {}
-        # Streams with something to send, and those whose client has no room for it.
+        # Streams with output to send, and streams blocked by flow control.
         self._ready: dict[Stream, None] = {}
         self._held_up: dict[Stream, None] = {}
         self._gone: set[int] = set()
@@ -104,8 +105,8 @@ class Session:
         self._leaving = self._over = False
         self._farewell = b""
         self.parted = False
-        """Whether the client has heard that we leave: it begins no more calls."""
-        # Headers are looked at by those who want them; nothing is handed on to another server.
+        """Whether the client has seen the server's GOAWAY, and so starts no more calls."""
+        # No header validation: handlers check what they use, and nothing is proxied onward.
         self._http = _Connection(
             H2Configuration(
                 client_side=False,
@@ -123,7 +124,7 @@ class Session:
                 SettingCodes.MAX_HEADER_LIST_SIZE: HEADERS_BYTES_MAX,
             }
         )
-        # h2 would do so after it has taken in all that came with the client's consent.
+        # h2 would apply the limit only after the batch that contains the client's acknowledgement.
         self._http.max_inbound_frame_size = PAYLOAD_BYTES_MAX
         self._http.increment_flow_control_window(_CONNECTION_WINDOW_BYTES - WINDOW_BYTES)
         self._hearers: dict[type[events.Event], Callable[[Any], None]] = {
@@ -135,24 +136,26 @@ class Session:
             events.PingAckReceived: self._answered,
         }
 
-    # What comes in.
+    # Input.
 
     def receive(self, data: bytes) -> None:
-        """Take whole frames in.
+        """Process complete frames.
 
-        :raises ConnectionFault: after which nothing more is to be received.
+        :raises ConnectionFault: on a protocol error. No more input may be passed afterwards.
         """
         try:
-            heard = self._http.receive_data(data)
+            received = self._http.receive_data(data)
         except ProtocolError as error:
             raise ConnectionFault(error.error_code, str(error)) from error
-        # h2 has taken all of them in already: what it has let go of cannot be answered any more.
-        self._gone = {event.stream_id for event in heard if isinstance(event, events.StreamReset)}
+        # h2 has already processed the complete batch, so streams reset in it cannot be answered.
+        self._gone = {
+            event.stream_id for event in received if isinstance(event, events.StreamReset)
+        }
         for number in self._gone:
             self._reset(number)
-        for event in heard:
-            if (hearer := self._hearers.get(type(event))) is not None:
-                hearer(event)
+        for event in received:
+            if (handler := self._hearers.get(type(event))) is not None:
+                handler(event)
 
     def _begun(self, event: events.RequestReceived) -> None:
         number = event.stream_id
@@ -204,11 +207,11 @@ class Session:
         self._ready |= self._held_up
         self._held_up.clear()
 
-    # What goes out.
+    # Output.
 
     @property
     def ready(self) -> bool:
-        """Whether `output` has more to give."""
+        """Whether `output` has more to return."""
         return bool(self._ready)
 
     @property
@@ -217,7 +220,7 @@ class Session:
         return not self._streams
 
     def output(self, most: int) -> bytes:
-        """What is to be written now; of answers about `most` bytes, from each stream in turn."""
+        """Return the bytes to write now, with about `most` bytes of data, round robin by stream."""
         while self._ready and most > 0:
             stream = next(iter(self._ready))
             del self._ready[stream]
@@ -226,15 +229,15 @@ class Session:
         return farewell + self._http.data_to_send()
 
     def begin(self, stream: Stream, headers: Headers) -> None:
-        """Send the headers of an answer."""
+        """Queue the response headers."""
         if not stream.closed:
             stream.first = headers
             self._ready[stream] = None
 
     def send(self, stream: Stream, data: bytes) -> None:
-        """Send data when the client lets it.
+        """Queue data, to be sent as flow control permits.
 
-        :raises BlixardError: RESOURCE_EXHAUSTED where this client lets too much wait.
+        :raises BlixardError: RESOURCE_EXHAUSTED if too much output is queued for this client.
         """
         if not stream.closed:
             self._memory.spend(len(data))
@@ -243,9 +246,9 @@ class Session:
                 self._ready[stream] = None
 
     def end(self, stream: Stream, headers: Headers, *, at_once: bool = False) -> None:
-        """Close a stream with its last headers, once everything before is sent.
+        """Close a stream with its trailers, after all queued data has been sent.
 
-        :param at_once: drop what the client has not taken yet.
+        :param at_once: discard the queued data instead.
         """
         if stream.closed:
             return
@@ -256,31 +259,31 @@ class Session:
             self._ready[stream] = None
 
     def reset(self, stream: Stream, reason: ErrorCodes) -> None:
-        """Break a stream off."""
+        """Reset a stream."""
         if not stream.closed:
             self._forget(stream)
             self._http.reset_stream(stream.number, reason)
 
     def widen(self, stream: Stream, size: int) -> None:
-        """Let a client send so much more ahead on a stream than on others."""
+        """Enlarge a stream's receive window by `size` bytes."""
         if not stream.ended:
             stream.window += size
             self._http.increment_flow_control_window(size, stream.number)
 
     def consumed(self, stream: Stream, size: int) -> None:
-        """Let a client send so much more on a stream; told to it when that is worth a frame."""
+        """Credit `size` consumed bytes to a stream's window. Window updates are batched."""
         stream.read += size
         if not stream.ended and not stream.closed and stream.read > stream.window // 4:
             self._http.increment_flow_control_window(stream.read, stream.number)
             stream.read = 0
 
     def ping(self) -> None:
-        """Ask for a sign of life."""
+        """Send a keepalive ping."""
         if not self._over:
             self._http.ping(_HELLO)
 
     def look(self) -> None:
-        """Break off the streams whose client has taken nothing since the last look."""
+        """Reset the blocked streams that have made no progress since the previous call."""
         for stream in tuple(self._held_up):
             if stream.sent == stream.seen:
                 self.reset(stream, ErrorCodes.CANCEL)
@@ -288,10 +291,10 @@ class Session:
             stream.seen = stream.sent
 
     def leave(self) -> None:
-        """Take no new streams. Those that are open go on; `parted` says when no more can come.
+        """Stop accepting streams. Open streams continue; `parted` is set when no more can arrive.
 
-        h2 itself ends a connection with its farewell (python-hyper/h2 issue 1181), so this one is
-        written beside it.
+        h2 closes the connection when it sends GOAWAY (python-hyper/h2 issue 1181), so this GOAWAY
+        frame bypasses h2.
         """
         if self._over:
             return
@@ -301,7 +304,7 @@ class Session:
         self._http.ping(_FAREWELL)
 
     def close(self, reason: ErrorCodes = ErrorCodes.NO_ERROR) -> None:
-        """Forget what still waits, and say why: the connection ends."""
+        """Discard all queued output and end the connection with `reason`."""
         self._over = True
         for stream in tuple(self._streams.values()):
             self._forget(stream)
@@ -309,7 +312,7 @@ class Session:
         self._http.close_connection(reason)
 
     def _push(self, stream: Stream) -> int:
-        """Send of a stream what may go now, a part at a time. Returns how many bytes."""
+        """Send a stream's next part, as flow control permits. Return the number of data bytes."""
         http, number, waiting = self._http, stream.number, stream.waiting
         if stream.first is not None:
             http.send_headers(number, stream.first)
@@ -331,7 +334,7 @@ class Session:
         if stream.last is not None:
             http.send_headers(number, stream.last, end_stream=True)
             if not stream.ended:
-                # Section 8.1: the answer is whole, and the rest of the request not wanted.
+                # Section 8.1: the response is complete and the rest of the request is not needed.
                 http.reset_stream(number, ErrorCodes.NO_ERROR)
             self._forget(stream)
         return size

@@ -1,4 +1,4 @@
-"""What is known of one stream of HTTP/2: one call."""
+"""The state of one HTTP/2 stream, which carries one call."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Sequence
 Headers = Sequence[tuple[bytes, bytes]]
 
 WINDOW_BYTES = 65_535
-"""What a client may send ahead on a new stream."""
+"""The initial receive window of a stream."""
 
 
 class Stream:
-    """`ended`: the client has sent everything. `closed`: nothing more can be sent to it."""
+    """A stream's state. `ended`: the client has sent everything. `closed`: sending has ended."""
 
     __slots__ = (
         "closed",
@@ -30,14 +30,14 @@ class Stream:
         self.number = number
         self.window = WINDOW_BYTES
         self.read = 0
-        """What was read of it, and may be sent again, but was not told yet."""
+        """Consumed bytes that have not been returned in a window update yet."""
         self.first: Headers | None = None
-        """The headers that go before what waits."""
+        """The headers to send before the queued data."""
         self.waiting = bytearray()
         self.last: Headers | None = None
-        """The headers that follow what waits, and end the stream."""
+        """The trailers that follow the queued data and end the stream."""
         self.sent = 0
-        """Bytes that the client has let out."""
+        """Data bytes sent so far."""
         self.seen = -1
-        """How many these were at the last look."""
+        """The value of `sent` at the last stall check."""
         self.ended = self.closed = False

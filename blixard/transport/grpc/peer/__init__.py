@@ -1,4 +1,8 @@
-"""gRPC between the members of a cluster, with certificates on both sides."""
+"""gRPC between the nodes of a cluster, with mutual TLS.
+
+Carries Raft messages, proposals, snapshots, peer streams and forwarded API calls. Start with
+`blixard.transport.grpc.peer.wire`.
+"""
 
 from blixard.transport.grpc.peer.wire import Peers, PeerWire
 

@@ -1,4 +1,4 @@
-"""Connections to the other members: who is at the other end is proved before a byte is sent."""
+"""Manages gRPC channels to the other nodes. TLS verifies the peer before any data is sent."""
 
 from __future__ import annotations
 
@@ -21,19 +21,18 @@ ADDRESS_KEY = "blixard-address"
 INCARNATION_KEY = "blixard-incarnation"
 
 PING_SECONDS = 3.0
-"""How often a connection that is silent is tried, and how long an answer may take: a link that
-is cut without a word is noticed within twice that time."""
+"""Keepalive interval and timeout. A silently broken link is detected within twice this time."""
 
 _OLD_SECONDS = 24 * 3600.0
 
 KEEPALIVE_OPTIONS = (
     ("grpc.keepalive_time_ms", int(PING_SECONDS * 1000)),
     ("grpc.keepalive_timeout_ms", int(PING_SECONDS * 1000)),
-    # What counts is how long any ping may take; grpc gives them a minute.
+    # This timeout applies to every ping. grpc's default is one minute.
     ("grpc.http2.ping_timeout_ms", int(PING_SECONDS * 1000)),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
-    # As a server: pings as often as this are no attack.
+    # Server side: accept pings at this rate instead of treating them as abuse.
     ("grpc.http2.min_ping_interval_without_data_ms", int(PING_SECONDS * 500)),
 )
 
@@ -43,7 +42,7 @@ _OPTIONS = (
     ("grpc.max_send_message_length", -1),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # How long one attempt may take. A link that comes back is found by the next one.
+    # The timeout of one attempt. The next attempt finds a link that has recovered.
     ("grpc.min_reconnect_backoff_ms", 5000),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
@@ -55,8 +54,9 @@ _log = structlog.get_logger(__name__)
 
 
 class Lane(Enum):
-    """What a connection is for. What waits in a socket waits for everybody behind it, so images
-    share none with Raft's messages, nor with calls."""
+    """The traffic class of a connection. To avoid head-of-line blocking, images do not share a
+    connection with Raft messages or with calls.
+    """
 
     RAFT = "raft"
     BULK = "bulk"
@@ -65,7 +65,7 @@ class Lane(Enum):
 
 @dataclass
 class Connection:
-    """A channel to one member. `old`: there is a newer one, for a new certificate or address."""
+    """A channel to one node. `old`: the channel was replaced, as for a new address or key."""
 
     channel: Any
     target: str
@@ -73,12 +73,12 @@ class Connection:
 
 
 class Channels:
-    """One connection a member and lane, made when first needed.
+    """One connection per node and traffic class, created on first use.
 
-    :param me: who this node is.
-    :param incarnation: the cluster's, as this node knows it.
-    :param address: where others reach this node, ``HOST:PORT``; told with each call.
-    :param find: where a member is, by its number; '' where that is not known.
+    :param me: this node's identity.
+    :param incarnation: the cluster incarnation as this node knows it.
+    :param address: this node's advertised ``HOST:PORT``, sent with each call.
+    :param find: returns a node's address for its number, or '' if unknown.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Channels:
         self._closing: dict[asyncio.Task[None], Any] = {}
 
     def present(self, credentials: NodeCredentials) -> None:
-        """Prove with this certificate who this node is, on connections from now on."""
+        """Use this client certificate on future connections."""
         self._credentials = grpc.ssl_channel_credentials(
             credentials.ca_cert_pem, credentials.key_pem, credentials.cert_pem
         )
@@ -101,11 +101,14 @@ class Channels:
             self.renew(member, lane)
 
     def moved(self, address: str) -> None:
-        """Others reach this node there from now on."""
+        """Advertise a new address for this node."""
         self.metadata = ((INCARNATION_KEY, str(self._incarnation)), (ADDRESS_KEY, address))
 
     def to(self, member: int, lane: Lane) -> Connection:
-        """The connection to a member. :raises BlixardError: UNAVAILABLE without its address."""
+        """Return the connection to a node.
+
+        :raises BlixardError: UNAVAILABLE if the node's address is not known.
+        """
         target = self._find(member)
         held = self._open.get((member, lane))
         if held is not None and held.target != target:
@@ -122,7 +125,7 @@ class Channels:
         return held
 
     def heard(self, member: int) -> None:
-        """A member is there: try it at once if it was given up, and where it is now."""
+        """Handle contact from a node: use its current address, and skip any reconnect backoff."""
         target = self._find(member)
         for lane in Lane:
             held = self._open.get((member, lane))
@@ -131,32 +134,32 @@ class Channels:
             self.revive(member, lane)
 
     def revive(self, member: int, lane: Lane) -> None:
-        """Try a connection that has failed again next time, not when its own time has come."""
+        """Replace a failed connection, so that the next use reconnects without backoff."""
         held = self._open.get((member, lane))
         failed = grpc.ChannelConnectivity.TRANSIENT_FAILURE
         if held is not None and held.channel.get_state() is failed:
             self.renew(member, lane)
 
     def leave(self, member: int, lane: Lane) -> None:
-        """The member is elsewhere now: wait no longer for a connection to where it was."""
+        """Replace a connection to an outdated address. Calls continue only if it is connected."""
         ready = self._open[member, lane].channel.get_state() is grpc.ChannelConnectivity.READY
         self.renew(member, lane, _OLD_SECONDS if ready else None)
 
     def renew(self, member: int, lane: Lane, grace: float | None = _OLD_SECONDS) -> None:
-        """Make a new connection next time. Calls on the old one go on for so long."""
+        """Make the next use open a new connection. Existing calls get `grace` seconds."""
         held = self._open.pop((member, lane), None)
         if held is not None:
             held.old = True
             self._close(held, grace)
 
     def forget(self, member: int) -> None:
-        """End all calls to a member."""
+        """End all calls to a node."""
         for lane in Lane:
             if (held := self._open.pop((member, lane), None)) is not None:
                 self._close(held, None)
 
     async def close(self) -> None:
-        """End all calls, also those on old connections."""
+        """End all calls, including those on replaced connections."""
         for member, _ in tuple(self._open):
             self.forget(member)
         channels = tuple(self._closing.values())
@@ -167,9 +170,9 @@ class Channels:
 
     def _channel(self, member: int, target: str) -> Any:
         assert self._credentials is not None, "present() comes first"
-        there = NodeIdentity(cluster_id=self.me.cluster_id, name="", number=member)
-        # The certificate is to be that member's; under which name it is reached does not matter.
-        options = (*_OPTIONS, ("grpc.ssl_target_name_override", there.host))
+        peer = NodeIdentity(cluster_id=self.me.cluster_id, name="", number=member)
+        # Verify the node's identity in the certificate, regardless of the address used.
+        options = (*_OPTIONS, ("grpc.ssl_target_name_override", peer.host))
         return grpc.aio.secure_channel(target, self._credentials, options=options)
 
     def _close(self, held: Connection, grace: float | None) -> None:

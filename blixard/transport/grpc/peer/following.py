@@ -1,4 +1,4 @@
-"""How an agent hears of what is agreed on: from one member, over a call that goes on."""
+"""Streams committed entries from a Raft member to an agent node, and serves read indexes."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ async def follow(lines: Lines, to: int, after: int) -> AsyncGenerator[bytes, Non
 async def feed(
     inbox: Inbox, agent: int, frames: AsyncIterator[bytes]
 ) -> AsyncGenerator[bytes, None]:
-    """The answers to an agent that follows this member."""
+    """Yield the frames for an agent node that follows this member."""
     first = await anext(frames, None)
     if first is None:
-        return  # it has gone away
+        return  # the agent node has disconnected
     async with aclosing(inbox.feed(agent, _index.decode(first))) as news:
         async for frame in news:
             yield frame
@@ -53,5 +53,5 @@ async def read_index(lines: Lines, to: int) -> int:
 
 
 async def answer_index(inbox: Inbox) -> AsyncGenerator[bytes, None]:
-    """The answer to an agent that wants to read."""
+    """Yield the read index for an agent node."""
     yield _encoder.encode(await inbox.read_index())

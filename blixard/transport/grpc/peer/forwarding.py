@@ -1,4 +1,4 @@
-"""Calls of the API on their way to the member that carries them out, with who made them."""
+"""Forwards API calls, with the caller's identity, to the node that executes them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ADDRESS_KEY = "blixard-address"
 
 
 class Forwarder:
-    """Implements services.routing.Peers, and transport.strategy.peers.Wire."""
+    """Implements `blixard.services.routing.Peers` and `blixard.transport.strategy.peers.Wire`."""
 
     def __init__(self, channels: Channels) -> None:
         self._channels = channels
@@ -52,10 +52,12 @@ class Forwarder:
 
 
 def origin(guard: Guard, context: Any) -> Origin:
-    """Who made a call, on the word of the member that sends it; without one, that member itself.
+    """Return the origin of a call from another node, trusting the principal that it forwards.
 
-    :raises BlixardError: why the member is refused.
+    Without a forwarded principal, the sending node itself is the caller.
+
+    :raises BlixardError: if the sending node is refused.
     """
     member = guard.identify(context)
-    said = dict(context.invocation_metadata() or ())
-    return origin_of(member, said.get(PRINCIPAL_KEY), said.get(ADDRESS_KEY, ""))
+    metadata = dict(context.invocation_metadata() or ())
+    return origin_of(member, metadata.get(PRINCIPAL_KEY), metadata.get(ADDRESS_KEY, ""))

@@ -1,7 +1,7 @@
-"""Raft messages as frames: many short ones in one, a long one cut into several.
+"""Frames Raft messages: batches short messages, and splits long batches into several frames.
 
-A frame is a byte that says what follows, and bytes: a batch (a msgpack array of messages), a piece
-of one, or its last piece. Batches may come between the pieces of another.
+A frame is a type byte followed by a batch (a msgpack array of messages), a piece of a batch, or its
+last piece. Complete batches may be sent between the pieces of another batch.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from blixard.consensus.core.messages import Entry, Message
 from blixard.model.errors import BlixardError, Code
 
 FRAME_BYTES = 256 * 1024
-"""Length from which on a batch is cut: 20 ms of a line of 100 Mbit/s."""
+"""A longer batch is split. This size takes 20 ms at 100 Mbit/s."""
 
 
 class _Content(IntEnum):
@@ -31,24 +31,24 @@ _decoder = msgspec.msgpack.Decoder(tuple[Message, ...])
 
 
 class Encoder:
-    """Encodes messages. Entries that several share are encoded once, until `forget`."""
+    """Encodes messages. Entries shared by several messages are cached until `forget`."""
 
     def __init__(self) -> None:
         self._shared: dict[int, tuple[tuple[Entry, ...], msgspec.Raw]] = {}
 
     def encode(self, message: Message) -> bytes:
-        """One message, for `batch`."""
+        """Encode one message for `batch`."""
         if not message.entries:
             return _encoder.encode(message)
         raw: Any = self._entries(message.entries)
         return _encoder.encode(replace(message, entries=raw))
 
     def forget(self) -> None:
-        """Let go of what was shared."""
+        """Clear the cache of encoded entries."""
         self._shared.clear()
 
     def _entries(self, entries: tuple[Entry, ...]) -> msgspec.Raw:
-        # By identity: equal entries need not be the same ones, and comparing them costs as much.
+        # Keyed by identity, because comparing entries costs as much as encoding them.
         held = self._shared.get(id(entries))
         if held is None:
             held = entries, msgspec.Raw(_encoder.encode(entries))
@@ -57,12 +57,12 @@ class Encoder:
 
 
 def batch(messages: Sequence[bytes]) -> bytes:
-    """The content of a frame, or of several, with messages from `Encoder.encode`."""
+    """Combine messages from `Encoder.encode` into a batch."""
     return _encoder.encode([msgspec.Raw(message) for message in messages])
 
 
 def cut(content: bytes) -> list[bytes]:
-    """The frames that carry a batch, in order."""
+    """Return the frames that carry a batch, in order."""
     if len(content) <= FRAME_BYTES:
         return [_frame(_Content.BATCH, content)]
     pieces = [content[at : at + FRAME_BYTES] for at in range(0, len(content), FRAME_BYTES)]
@@ -77,15 +77,15 @@ def _frame(kind: _Content, content: bytes) -> bytes:
 
 
 class Joiner:
-    """Puts the frames of one stream together again."""
+    """Reassembles the batches of one stream."""
 
     def __init__(self) -> None:
         self._pieces: list[bytes] = []
 
     def add(self, frame: bytes) -> tuple[Message, ...]:
-        """The messages that are whole with this frame.
+        """Return the messages that this frame completes.
 
-        :raises BlixardError: INVALID_ARGUMENT for what is no frame.
+        :raises BlixardError: INVALID_ARGUMENT for an invalid frame.
         """
         kind, content = frame[:1], frame[1:]
         if kind == bytes((_Content.PIECE,)):

@@ -1,4 +1,4 @@
-"""Lets the calls of members in, and ends those of one that is removed."""
+"""Admits gRPC calls from cluster members, and ends the calls of a node that is removed."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ _identity = lru_cache(maxsize=256)(identity_in)
 
 
 class Guard:
-    """Lets calls of members in, and ends those of a member that is removed.
+    """Checks each caller's membership and tracks its calls.
 
-    :param admits: whether (name, number) is a member now.
-    :param on_refusal: told of each refusal, by one of REASONS.
+    :param admits: returns whether (name, number) is a current member.
+    :param on_refusal: called for each refusal, with one of `blixard.transport.admission.REASONS`.
     """
 
     def __init__(
@@ -37,21 +37,24 @@ class Guard:
         self._calls: dict[int, set[asyncio.Timeout]] = {}
 
     def identify(self, context: Any) -> NodeIdentity:
-        """The member that calls. :raises BlixardError: why it is refused."""
+        """Return the identity of the calling node.
+        :raises BlixardError: if it is refused.
+        """
         pem = context.auth_context().get("x509_pem_cert", [b""])[0]
         try:
             peer = _identity(pem)
         except BlixardError as error:
             raise self._admission.refused(NO_IDENTITY, context.peer(), error.message) from error
-        said = dict(context.invocation_metadata() or ()).get(INCARNATION_KEY, "")
-        self._admission.check(peer, str(said), context.peer())
+        incarnation = dict(context.invocation_metadata() or ()).get(INCARNATION_KEY, "")
+        self._admission.check(peer, str(incarnation), context.peer())
         return peer
 
     @asynccontextmanager
     async def call(self, context: Any) -> AsyncIterator[NodeIdentity]:
-        """A member's call, from its beginning to its end.
+        """Admit a node's call and track the call while the context is open.
 
-        :raises BlixardError: PERMISSION_DENIED where it is no member, or is removed meanwhile.
+        :raises BlixardError: PERMISSION_DENIED if the node is not a member, or is removed during
+            the call.
         """
         peer = self.identify(context)
         limit = asyncio.timeout(None)
@@ -69,13 +72,13 @@ class Guard:
             calls.discard(limit)
 
     def end(self, member: int) -> None:
-        """End every call of a member, at once."""
+        """End all calls of a node immediately."""
         now = asyncio.get_running_loop().time()
         for limit in self._calls.pop(member, ()):
             limit.reschedule(now)
 
     def unproved(self) -> None:
-        """A connection ended, or stood still, before anybody had proved who they are."""
+        """Record a connection that ended or stalled before its peer was authenticated."""
         self._admission.refused(
             UNPROVED, "", "a caller has no certificate that this cluster's CA signed"
         )

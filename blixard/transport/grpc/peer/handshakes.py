@@ -1,7 +1,8 @@
-"""Notices connections of callers who never prove who they are.
+"""Detects connections whose peer never authenticates.
 
-gRPC refuses a caller without a certificate of the cluster's CA, and tells nobody. It asks which
-certificate to show when a connection begins; from a member a call follows at once.
+gRPC silently rejects a caller without a certificate from the cluster CA. However, gRPC requests the
+server certificate at the start of each connection, and a real node then makes a call at once. A
+connection without a call therefore indicates a failed handshake.
 """
 
 from __future__ import annotations
@@ -10,17 +11,17 @@ import asyncio
 from collections.abc import Callable
 
 LIMIT_SECONDS = 30.0
-"""How long a member may take from the connection to its first call."""
+"""How long a node may take from connecting to its first call."""
 
-# For as long the kernel does not give the port of a connection to another one.
+# The kernel does not reuse a connection's port within this time.
 _SAME_SECONDS = 60.0
 _ADDRESSES_MAX = 1000
 
 
 class Handshakes:
-    """Counts what begins against what is proved.
+    """Compares the number of started connections with the number of authenticated connections.
 
-    :param unproved: called for each connection that no member's call came on.
+    :param unproved: called for each connection on which no authenticated call arrived.
     """
 
     def __init__(self, unproved: Callable[[], None]) -> None:
@@ -30,16 +31,16 @@ class Handshakes:
         self._seen: dict[str, float] = {}
 
     def began(self) -> None:
-        """A connection begins."""
+        """Record the start of a connection."""
         self._under_way += 1
         asyncio.get_running_loop().call_later(LIMIT_SECONDS, self._due)
 
     def proved(self, address: str) -> None:
-        """A call came from an address whose certificate is this CA's."""
+        """Record a call from `address` with a certificate from the cluster CA."""
         now = asyncio.get_running_loop().time()
         seen = self._seen.get(address)
         if seen is None or now - seen > _SAME_SECONDS:
-            # Never more than can be: an old connection that wakes up excuses no stranger later.
+            # Capped, so that an old connection that resumes cannot mask a later failed handshake.
             self._proved = min(self._proved + 1, self._under_way)
             if len(self._seen) >= _ADDRESSES_MAX:
                 self._seen = {

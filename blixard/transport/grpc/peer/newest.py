@@ -1,4 +1,4 @@
-"""One call of a kind at a time: a newer one takes the place of the one before."""
+"""Allows one call per key at a time. A newer call replaces the previous call."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Newest:
-    """Who lost a connection and makes another one has the old one ended first, with all that was
-    still on its way over it: so nothing old arrives after what is new."""
+    """Ends a peer's previous call before its new call starts. After a reconnect, data from the old
+    connection therefore cannot arrive after newer data.
+    """
 
     def __init__(self) -> None:
         self._limits: dict[Hashable, asyncio.Timeout] = {}
@@ -19,9 +20,9 @@ class Newest:
 
     @asynccontextmanager
     async def turn(self, key: Hashable) -> AsyncIterator[None]:
-        """From when the call before is gone until the next one comes.
+        """End the previous call for `key`, wait for it, and run until the next call arrives.
 
-        :raises BlixardError: UNAVAILABLE when it comes.
+        :raises BlixardError: UNAVAILABLE when a newer call arrives.
         """
         before = self._limits.get(key)
         limit = asyncio.timeout(None)

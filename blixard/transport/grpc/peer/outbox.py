@@ -1,4 +1,4 @@
-"""What waits to be sent to one member: in order, but that heartbeats come first. Pure."""
+"""Queues Raft messages for one node in order, except that heartbeats go first. Does no I/O."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from collections import deque
 from blixard.transport.grpc.peer import frames
 
 BYTES_MAX = 64 * 1024 * 1024
-"""What may wait. A leader that has more than this on its way to one member loses it again and
-again, so its limit for entries in flight has to be lower."""
+"""The queue limit. The leader's limit for entries in flight must be lower, or its messages would be
+dropped repeatedly.
+"""
 
 
 class Outbox:
-    """Encoded messages for one member."""
+    """Encoded messages for one node."""
 
     def __init__(self) -> None:
         self._heartbeat = b""
@@ -25,11 +26,11 @@ class Outbox:
 
     @property
     def amid(self) -> bool:
-        """Whether a batch has been taken in part."""
+        """Whether only some frames of a batch have been taken."""
         return bool(self._frames)
 
     def put(self, message: bytes) -> bool:
-        """Add a message; False where it is lost, because too much waits."""
+        """Queue a message. Return False if the message is dropped because the queue is full."""
         if self._bytes and self._bytes + len(message) > BYTES_MAX:
             return False
         self._messages.append(message)
@@ -37,11 +38,11 @@ class Outbox:
         return True
 
     def put_heartbeat(self, message: bytes) -> None:
-        """Add a heartbeat. It says all that one which still waits would have said."""
+        """Queue a heartbeat, which supersedes any heartbeat that is still queued."""
         self._heartbeat = message
 
     def take(self) -> bytes:
-        """The next frame; there is one."""
+        """Return the next frame. The outbox must not be empty."""
         if self._heartbeat:
             (frame,) = frames.cut(frames.batch([self._heartbeat]))
             self._heartbeat = b""
@@ -51,7 +52,7 @@ class Outbox:
         return self._frames.popleft()
 
     def clear(self) -> bool:
-        """Forget everything; True where that was more than a heartbeat."""
+        """Discard everything. Return True if anything but a heartbeat was discarded."""
         lost = bool(self._messages or self._frames)
         self._heartbeat = b""
         self._messages.clear()
@@ -60,7 +61,7 @@ class Outbox:
         return lost
 
     def _next_batch(self) -> list[bytes]:
-        """Messages for one frame, or a single one that is longer."""
+        """Return the messages that fit into one frame, or a single longer message."""
         found: list[bytes] = []
         size = 0
         while self._messages and (not found or size + len(self._messages[0]) < frames.FRAME_BYTES):

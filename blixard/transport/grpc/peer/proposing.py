@@ -1,4 +1,4 @@
-"""Has the leader put this node's commands into its log: in the order in which they are given."""
+"""Sends this node's proposals to the Raft leader, preserving their order."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _WAITING_BYTES_MAX = 64 * 1024 * 1024
 
 
 class _Refusal(msgspec.Struct, frozen=True, array_like=True):
-    """A BlixardError on its way back."""
+    """The encoded form of a BlixardError in a response."""
 
     code: Code
     message: str
@@ -27,7 +27,7 @@ class _Refusal(msgspec.Struct, frozen=True, array_like=True):
     retry_after: float | None
 
     def error(self) -> BlixardError:
-        """The error again."""
+        """Return the decoded error."""
         return BlixardError(self.code, self.message, field=self.field, retry_after=self.retry_after)
 
 
@@ -42,7 +42,7 @@ _answers = msgspec.msgpack.Decoder(tuple[_Answer, ...])
 
 
 async def answer(inbox: Inbox, frame: bytes) -> bytes:
-    """Place the commands of a frame, one proposal after the other."""
+    """Append a frame's proposals to the log in order, and return the encoded results."""
     answers = []
     for payloads in _proposals.decode(frame):
         try:
@@ -68,7 +68,7 @@ class _Proposal:
 
 
 class Proposer:
-    """Proposals to one member. One call carries all of them, many at a time; none is sent twice."""
+    """Pipelines proposals to one node over one peer stream. No proposal is sent twice."""
 
     def __init__(
         self, member: int, lines: Lines, *, on_failure: Callable[[BaseException], None]
@@ -98,13 +98,13 @@ class Proposer:
         return await proposal.placed
 
     async def close(self) -> None:
-        """Fail what waits."""
+        """Stop, and fail all pending proposals."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
 
     async def _run(self) -> None:
-        """Carry proposals until the call breaks; the next one makes another."""
+        """Send proposals until the stream fails. The next proposal starts a new task."""
         failure = BlixardError(Code.UNAVAILABLE, "the way to the leader was closed")
         try:
             while True:
@@ -113,7 +113,7 @@ class Proposer:
             failure = error
             self._lines.revive(self._member, PROPOSE)
         finally:
-            # Of what was sent nobody knows; the rest is surely in no log.
+            # The outcome of sent proposals is unknown. Unsent proposals are safe to retry.
             for proposal in self._sent:
                 proposal.fail(BlixardError(Code.UNAVAILABLE, failure.message))
             for proposal in self._waiting:
@@ -123,7 +123,9 @@ class Proposer:
             self._bytes = 0
 
     async def _converse(self) -> None:
-        """Use one connection until there is a newer one. :raises BlixardError: when it breaks."""
+        """Use one stream until a better connection exists.
+        :raises BlixardError: on failure.
+        """
         line = self._lines.open(self._member, PROPOSE, on_end=self._work.set)
         try:
             await line.accepted()
@@ -146,7 +148,7 @@ class Proposer:
                 await self._work.wait()
 
     def _next(self) -> bytes:
-        """A frame of what waits; who has gone away meanwhile is left out."""
+        """Return a frame of queued proposals, skipping those whose caller has cancelled."""
         taken: list[_Proposal] = []
         size = 0
         while self._waiting and (not taken or size + self._waiting[0].size <= _BATCH_BYTES):

@@ -1,4 +1,4 @@
-"""Brings one member its Raft messages, over one call that is made anew when it breaks."""
+"""Sends Raft messages to one node over a peer stream, and reconnects when the stream fails."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ _log = structlog.get_logger(__name__)
 
 
 class Sender:
-    """Messages for one member, from `send` on.
+    """Queues and sends the Raft messages for one node.
 
-    :param encode: from a message to its bytes.
-    :param lost: told, on the event loop, that what was sent last may be lost.
-    :param met: told the member and the address, ``HOST:PORT``, where it was found.
-    :param absent: the same where it was not.
-    :param on_failure: hears of a defect.
+    :param encode: encodes a message.
+    :param lost: called on the event loop when recent messages may have been lost.
+    :param met: called with the node and the ``HOST:PORT`` at which the node was reached.
+    :param absent: called with the node and the address at which the node was not reached.
+    :param on_failure: called with an unexpected exception.
     """
 
     def __init__(
@@ -56,20 +56,20 @@ class Sender:
         self._task = spawn(self._run(), name=f"send to member {member}", on_failure=on_failure)
 
     def send(self, messages: Iterable[Message]) -> None:
-        """Take messages and return at once."""
-        whole = True
+        """Queue messages without blocking."""
+        all_queued = True
         for message in messages:
             if message.kind is MessageKind.HEARTBEAT:
                 self._outbox.put_heartbeat(self._encode(message))
             else:
-                whole &= self._outbox.put(self._encode(message))
-        if not whole:
-            # Later: whoever sends is in the middle of its own work.
+                all_queued &= self._outbox.put(self._encode(message))
+        if not all_queued:
+            # Deferred, to avoid re-entering the Raft code that is calling.
             asyncio.get_running_loop().call_soon(self._lost, self._member)
         self._work.set()
 
     def wake(self) -> None:
-        """Connect now, if that is not done yet: the member is there."""
+        """Connect now unless already connected, because the node is known to be up."""
         self._awake.set()
         self._work.set()
 
@@ -92,7 +92,9 @@ class Sender:
                 self._pause = min(2 * self._pause, PAUSE_MAX_SECONDS)
 
     async def _converse(self) -> None:
-        """Send until there is a newer connection to use. :raises BlixardError: when it breaks."""
+        """Send until a better connection exists.
+        :raises BlixardError: if the stream fails.
+        """
         line = self._lines.open(self._member, MESSAGES, on_end=self._work.set)
         self._target = line.target
         try:
@@ -112,7 +114,7 @@ class Sender:
             line.close()
 
     def _broken(self, error: BlixardError) -> None:
-        """What waits is old by the time there is a connection again: let Raft send it anew."""
+        """Drop the queue, which would be stale after a reconnect, and let Raft resend."""
         if str(error) != self._said:
             _log.warning("cannot send to a member", member=self._member, error=str(error))
         self._said = str(error)

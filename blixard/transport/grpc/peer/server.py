@@ -1,4 +1,4 @@
-"""The listener for the other members: Raft, and calls of the API that this node is to carry out."""
+"""The listener for other nodes. Serves peer streams, including Raft's, and forwarded API calls."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ from blixard.transport.lines import (
 )
 
 _KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
-"""Where a grpc.RpcMethodHandler has its function, by what is streamed."""
+"""The attributes of grpc.RpcMethodHandler that can hold its function, by streaming mode."""
 
 
 class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
-    """Serves members alone: whatever is called, `guard` decides first.
+    """Serves only cluster members: `guard` checks every call first.
 
-    :param heard: told of (number, address) when a member begins to send messages, or to follow.
+    :param heard: called with (number, address) when a node opens a MESSAGES or FOLLOW stream.
     """
 
     def __init__(self, guard: Guard, *, heard: Callable[[int, str], None]) -> None:
@@ -66,9 +66,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         }
 
     async def listen(self, address: str, inbox: Inbox) -> int:
-        """Let members in. Returns the port, which the kernel chose where it was 0.
+        """Start listening and return the port, which the kernel chooses if the given port is 0.
 
-        :raises BlixardError: FAILED_PRECONDITION where the address cannot be had.
+        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self._inbox = inbox
         credentials = self._certificate.credentials(callers_too=True, asked=self._begun)
@@ -76,7 +76,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
             options=(
                 ("grpc.so_reuseport", 0),
                 ("grpc.enable_retries", 0),
-                # The node that was asked has looked at the length.
+                # The forwarding node has already checked the message size.
                 ("grpc.max_receive_message_length", -1),
                 ("grpc.max_send_message_length", -1),
                 *KEEPALIVE_OPTIONS,
@@ -90,28 +90,28 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         return port
 
     def serve(self, api: Any) -> None:
-        """Carry out calls of the API from now on; `api` is a grpc.GenericRpcHandler."""
+        """Start serving API calls. `api` is a grpc.GenericRpcHandler."""
         self._api = api
 
     def serve_standbys(self, answers: Answers) -> None:
-        """Answer members who want to send standby copies from now on."""
+        """Start serving replication streams."""
         self._answers[STANDBY] = answers
 
     def serve_images(self, answers: Answers) -> None:
-        """Answer members who want images from now on."""
+        """Start serving image streams."""
         self._answers[IMAGE] = answers
 
     def present(self, credentials: NodeCredentials) -> None:
-        """Show this certificate on connections from now on."""
+        """Present this certificate on future connections."""
         self._certificate.show(credentials.key_pem, credentials.cert_pem, credentials.ca_cert_pem)
 
     async def close(self, grace_seconds: float) -> None:
-        """Stop accepting, let calls finish for so long, cancel the rest."""
+        """Stop accepting, let calls finish for `grace_seconds`, and cancel the rest."""
         if self._server is not None:
             await self._server.stop(grace_seconds)
 
     def service(self, details: Any) -> Any:
-        """The handler of a path. Whatever it is, only a member gets there."""
+        """Return the handler for a path. Every handler checks membership first."""
         path: str = details.method
         purpose = path.removeprefix(SERVICE)
         if purpose != path and purpose in PURPOSES:
@@ -121,7 +121,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
 
     @asynccontextmanager
     async def _admitted(self, context: Any, *, streams: bool) -> AsyncIterator[NodeIdentity]:
-        """A member's call; what goes wrong is its answer."""
+        """Admit a node's call, and turn a BlixardError into the call's status."""
         self._handshakes.proved(context.peer())
         if streams:
             await _send_headers(context)
@@ -132,7 +132,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
             await abort(context, error)
 
     def _guarded(self, handler: Any) -> Any:
-        """A handler of the API, for members."""
+        """Wrap an API handler in the membership check."""
         kind = next(kind for kind in _KINDS if getattr(handler, kind) is not None)
         answer = getattr(handler, kind)
 
@@ -143,12 +143,12 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         return handler._replace(**{kind: admitted})
 
     def _line(self, purpose: str) -> Any:
-        """A call that is a line. A coroutine, since grpc closes no generator."""
+        """Return a peer stream's handler: a coroutine, because grpc does not close generators."""
 
         async def call(frames: AsyncIterator[bytes], context: Any) -> None:
             async with self._admitted(context, streams=True) as member:
-                said = dict(context.invocation_metadata() or ())
-                address = str(said.get(ADDRESS_KEY, ""))
+                metadata = dict(context.invocation_metadata() or ())
+                address = str(metadata.get(ADDRESS_KEY, ""))
                 await self.answer(member.number, purpose, address, frames, context.write)
 
         return call
@@ -156,7 +156,11 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
     async def answer(
         self, member: int, purpose: str, address: str, frames: AsyncIterator[bytes], write: Write
     ) -> None:
-        """As lines.Answer, over any transport: the next line waits until this one is gone."""
+        """Implement `blixard.transport.lines.Answer` for any transport.
+
+        Except for images and replication, a new stream ends the node's previous stream of the same
+        purpose and waits for it.
+        """
         if purpose not in self._answers:
             raise BlixardError(Code.UNAVAILABLE, "this node does not serve yet", retry_after=1.0)
         turn = (
@@ -203,15 +207,16 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         await abort(context, error)
 
     def _begun(self) -> None:
-        """Asked on a thread of grpc's, at the beginning of each connection."""
+        """Record a new connection. Called on a grpc thread."""
         self._loop.call_soon_threadsafe(self._handshakes.began)
 
 
 async def _send_headers(context: Any) -> None:
-    """Send a stream's headers by themselves, while nothing but the caller can cancel that.
+    """Send a stream's headers separately, while only the caller can cancel the send.
 
-    Else grpc sends them with the first write, and forgets that it has where the write is cancelled.
-    It sends them again with the status, fails, and leaves the caller waiting for ever.
+    Otherwise grpc sends the headers with the first write, and forgets that it did if the write is
+    cancelled. grpc then sends them again with the status, fails, and leaves the caller waiting
+    indefinitely.
     """
     try:
         await context.send_initial_metadata(())
@@ -220,7 +225,9 @@ async def _send_headers(context: Any) -> None:
 
 
 def _bound(address: object, bind: Callable[[], int]) -> int:
-    """The port that `bind` got. :raises BlixardError: FAILED_PRECONDITION, naming the address."""
+    """Return the port from `bind`.
+    :raises BlixardError: FAILED_PRECONDITION on failure.
+    """
     try:
         return bind()
     except RuntimeError as error:

@@ -1,4 +1,4 @@
-"""Snapshots from member to member: pieces of a file, from where an earlier attempt broke off."""
+"""Transfers Raft snapshots between nodes in pieces, resuming an interrupted transfer."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _offset = msgspec.msgpack.Decoder(int)
 
 
 async def send(lines: Lines, to: int, message: Message, snapshot: SnapshotFile) -> None:
-    """As Network.send_snapshot. One piece is in memory at a time, and what the sockets hold."""
+    """As Network.send_snapshot. Holds one piece in memory at a time, plus socket buffers."""
     lines.revive(to, SNAPSHOT)
     line = lines.open(to, SNAPSHOT)
     try:
@@ -51,10 +51,10 @@ async def send(lines: Lines, to: int, message: Message, snapshot: SnapshotFile) 
 async def receive(
     inbox: Inbox, sender: int, frames: AsyncIterator[bytes]
 ) -> AsyncGenerator[bytes, None]:
-    """The answers to a member that sends a snapshot: where to begin, then that it is taken."""
+    """Receive a snapshot. Yield the offset at which to resume, then an acknowledgement."""
     first = await anext(frames, None)
     if first is None:
-        return  # it has gone away
+        return  # the sender has disconnected
     opening = _opening.decode(first)
     inbound = await inbox.open_snapshot(sender, opening.message, opening.offer)
     try:

@@ -1,4 +1,4 @@
-"""A call to another member that goes on: frames both ways, and failures as BlixardErrors."""
+"""Implements peer streams as bidirectional gRPC calls, with failures as BlixardErrors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SERVICE = "/blixard.peer.v1.Raft/"
 
 
 class GrpcLines:
-    """Implements lines.Lines."""
+    """Implements `blixard.transport.lines.Lines`."""
 
     def __init__(self, channels: Channels) -> None:
         self._channels = channels
@@ -40,7 +40,7 @@ def _lane(purpose: str) -> Lane:
 
 
 class Stream:
-    """One call: a lines.Line."""
+    """Implements `blixard.transport.lines.Line` with one gRPC call."""
 
     def __init__(
         self,
@@ -122,8 +122,11 @@ class Stream:
 
 
 def _check_cancelled() -> None:
-    """Raise what grpc swallows: where a task is cancelled while its call begins, grpc ends the call
-    and says that of it, and the task would go on."""
+    """Re-raise a cancellation that grpc swallowed.
+
+    If a task is cancelled while its call starts, grpc reports only that the call has ended, and the
+    task would keep running.
+    """
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError

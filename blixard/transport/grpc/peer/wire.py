@@ -1,4 +1,4 @@
-"""The way between members: Raft's network, and calls of the API that another node carries out."""
+"""Connects this node to the other nodes, for Raft traffic and forwarded API calls."""
 
 from __future__ import annotations
 
@@ -37,11 +37,12 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, kw_only=True)
 class Peers:
-    """What the wire asks about the other members; each answers from the newest state.
+    """Callbacks about the other nodes. The lookups use the latest state.
 
-    `admits`: whether (name, number) is a member now. Where there is no state yet, any is.
-    `address`: where the members' table has a number, ``HOST:PORT``, or ''. `refused`: hears the
-    reason (see guard) for each caller that was turned away, for ``blixard_peers_refused_total``.
+    - `admits`: whether (name, number) is a current member. Before any state exists, every node is.
+    - `address`: a node's ``HOST:PORT`` in the members table, or ''.
+    - `refused`: called with the reason (see `blixard.transport.admission`) for each refused caller,
+      for ``blixard_peers_refused_total``.
     """
 
     admits: Callable[[str, int], bool]
@@ -54,14 +55,15 @@ def _log_defect(error: BaseException) -> None:
 
 
 class PeerWire:
-    """A node's connections with the other members; implements consensus.raft.ports.Network.
+    """A node's connections to other nodes. Implements `blixard.consensus.raft.ports.Network`.
 
-    `listen` begins; before that nothing is sent. `forwarder` is for services.routing.Router. What
-    Raft sends goes over `lines`, which may be replaced before that; `answer` is the other end of
-    lines over any transport. `addresses` know where the others are.
+    Nothing is sent before `listen` is called. Raft traffic uses `lines`, which may be replaced
+    until then. `answer` serves incoming peer streams from any transport. `forwarder` is for
+    `blixard.services.routing.Router`. `addresses` tracks the other nodes' addresses.
 
-    :param address: where others reach this node, ``HOST:PORT``.
-    :param on_failure: hears of a defect; a member may then get no more messages.
+    :param address: this node's advertised ``HOST:PORT``.
+    :param on_failure: called with an unexpected exception, after which a node may receive no more
+        messages.
     """
 
     def __init__(
@@ -93,9 +95,9 @@ class PeerWire:
         self.present(credentials)
 
     async def listen(self, bind: str, inbox: Inbox) -> int:
-        """Let members in at ``HOST:PORT``, and hand what they send to `inbox`.
+        """Listen at ``HOST:PORT``, pass Raft traffic to `inbox`, and return the port.
 
-        Returns the port. :raises BlixardError: FAILED_PRECONDITION where it cannot be had.
+        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self._inbox = inbox
         return await self._server.listen(bind, inbox)
@@ -107,7 +109,7 @@ class PeerWire:
         observer: Observer = unobserved,
         limits: Limits | None = None,
     ) -> None:
-        """Carry out calls of the API that members send, from now on."""
+        """Start serving the API calls that other nodes forward."""
         self._server.serve(
             Methods(
                 dispatcher,
@@ -119,29 +121,29 @@ class PeerWire:
         )
 
     def serve_standbys(self, answers: Answers) -> None:
-        """Answer members who want to send standby copies from now on."""
+        """Start serving replication streams."""
         self._server.serve_standbys(answers)
 
     def serve_images(self, answers: Answers) -> None:
-        """Answer members who want images from now on, over any transport."""
+        """Start serving image streams, over any transport."""
         self._server.serve_images(answers)
 
     def present(self, credentials: NodeCredentials) -> None:
-        """Use this certificate on connections from now on; those that are open go on."""
+        """Use this certificate on future connections. Open connections continue."""
         self._server.present(credentials)
         self._channels.present(credentials)
 
     def moved(self, address: str) -> None:
-        """Others reach this node there from now on: they are told with the next call."""
+        """Advertise a new address for this node, starting with the next call."""
         self._channels.moved(address)
 
     def greet(self, members: Sequence[int]) -> None:
-        """Connect to members now: who waits for this node to come back waits no longer."""
+        """Connect to nodes now, so that they notice this node's return immediately."""
         for member in members:
             self._sender(member).wake()
 
     async def forget(self, member: int) -> None:
-        """A member was removed: end its calls here, and this node's calls there."""
+        """End the calls to and from a removed node."""
         self._guard.end(member)
         self.addresses.forget(member)
         self._channels.forget(member)
@@ -153,7 +155,7 @@ class PeerWire:
     def send(self, to: int, messages: Sequence[Message]) -> None:
         """As Network.send."""
         self._sender(to).send(messages)
-        # What one round of Raft sends is sent before anything else runs.
+        # A Raft round sends all its messages before the loop runs anything else.
         asyncio.get_running_loop().call_soon(self._encoder.forget)
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
@@ -175,7 +177,7 @@ class PeerWire:
         return await following.read_index(self.lines, to)
 
     async def close(self, grace_seconds: float = 1.0) -> None:
-        """End all calls; those of others get so long to finish."""
+        """End all calls. Incoming calls get `grace_seconds` to finish."""
         await asyncio.gather(
             *(sender.close() for sender in self._senders.values()),
             *(proposer.close() for proposer in self._proposers.values()),
@@ -197,7 +199,7 @@ class PeerWire:
         return sender
 
     def heard(self, member: int, address: str) -> None:
-        """A member is there now, as itself says, or somebody who may say it: look for it there."""
+        """Record an address announced by the node or by an administrator, and connect to it."""
         self.addresses.heard(member, address)
         self._channels.heard(member)
         if (sender := self._senders.get(member)) is not None:
