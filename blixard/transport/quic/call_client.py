@@ -1,4 +1,4 @@
-"""The QUIC wire's client: an Endpoint over connections to one peer."""
+"""The QUIC client: an Endpoint over the connections to one peer."""
 
 from __future__ import annotations
 
@@ -22,17 +22,18 @@ from blixard.transport.sending import CallEnded, Sender
 from blixard.transport.unreachable import unavailable
 
 _PART_BYTES = 256 * 1024
-# A service that is not in the table here is refused by whoever is asked, in words.
+# A service without a known ALPN uses this one, so that the server rejects it with a message.
 _ANY_ALPN = ALPNS["ClusterService"]
 
 
 class QuicClient:
-    """An Endpoint. It connects when it is first used.
+    """An Endpoint. Connects on first use.
 
-    :param token: an API token; without one the certificate says who calls.
-    :param caller: the name that the caller gives itself.
-    :param incarnation: the cluster's, where a member calls.
-    :param principal: on whose behalf a member calls, as Head has it, and `address` too.
+    :param token: an API token. Without a token, the certificate identifies the caller.
+    :param caller: the caller's self-reported name.
+    :param incarnation: the cluster incarnation, if the caller is a node.
+    :param principal: the principal for which a node calls, encoded as in Head.
+    :param address: that principal's address.
     """
 
     def __init__(
@@ -54,7 +55,7 @@ class QuicClient:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """As Endpoint.unary."""
@@ -76,7 +77,7 @@ class QuicClient:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """As Endpoint.stream."""
@@ -99,7 +100,7 @@ class QuicClient:
 
 
 class _Call:
-    """One call from its beginning until it is left."""
+    """Context manager for the lifetime of one call."""
 
     def __init__(self, connections: Connections, method: Method, seconds: float | None) -> None:
         self._connections = connections
@@ -115,7 +116,7 @@ class _Call:
             self._timer = loop.call_at(self._until, self._late)
 
     async def __aenter__(self) -> None:
-        """Nothing is sent yet."""
+        """Do nothing: `begin` sends the request."""
 
     async def __aexit__(
         self,
@@ -133,7 +134,7 @@ class _Call:
                 raise self._sender.error from None
 
     async def begin(self, head: Head, request: Value, *, more: bool) -> None:
-        """Connect where that is needed, and send the request."""
+        """Connect if needed, and send the request."""
         data = framing.opening(head, _encoded(request))
         alpn = ALPNS.get(self._method.service, _ANY_ALPN)
         if not self._connections.open_now(alpn, self._flow):
@@ -149,7 +150,9 @@ class _Call:
             self._flow.end(data)
 
     async def reply(self) -> Value | None:
-        """The next reply; None after the last. :raises BlixardError: why there is none."""
+        """Return the next reply, or None after the last.
+        :raises BlixardError: on failure.
+        """
         frame = await self._flow.next()
         if frame is None:
             return None
@@ -158,15 +161,15 @@ class _Call:
         return convert.decode(self._method.reply, frame[1])
 
     def send(self, items: AsyncIterator[Any], write: Callable[[Any], Awaitable[None]]) -> None:
-        """Send these from now on, while replies are read."""
+        """Start sending `items` in the background while replies are read."""
         self._sender = Sender(items, write=write, finish=self._finish, abort=self._abort)
 
     async def write_item(self, item: Value) -> None:
-        """One of a conversation's."""
+        """Send one item of a bidirectional call."""
         await self._write(framing.message(_encoded(item)))
 
     async def write_part(self, part: bytes) -> None:
-        """Some of an upload's bytes."""
+        """Send part of an upload's body."""
         for start in range(0, len(part), _PART_BYTES):
             await self._write(bytes(part[start : start + _PART_BYTES]))
 

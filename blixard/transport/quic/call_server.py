@@ -1,4 +1,4 @@
-"""The method table over QUIC: a stream's frames to a call, its replies to frames."""
+"""Serves the method table over QUIC: decodes a stream into a call and encodes the replies."""
 
 from __future__ import annotations
 
@@ -40,16 +40,20 @@ WIRE = "quic"
 T = TypeVar("T")
 
 Identify = Callable[[Head], Origin]
-"""From a call's head to where the call comes from. :raises BlixardError: why it is refused."""
+"""Returns a call's origin, given its head.
+:raises BlixardError: if the caller is refused.
+"""
 
 Admit = Callable[[Connection], Identify]
-"""Looks at who connects, before any call. :raises BlixardError: why nobody is let in."""
+"""Checks a new connection before any call.
+:raises BlixardError: if it is refused.
+"""
 
 _log = structlog.get_logger(__name__)
 
 
 class CallServer:
-    """Serves a dispatcher. `accept` is for an engine to listen with."""
+    """Serves a dispatcher. Pass `accept` to an engine's `listen`."""
 
     def __init__(
         self,
@@ -74,7 +78,7 @@ class CallServer:
         allowance = self._allowance(connection)
 
         def opened(stream: Stream) -> Reader:
-            # The call begins when something comes, and is cancelled when the stream breaks.
+            # The call starts when the stream opens, and is cancelled if the stream breaks.
             call: Job
             frames = Frames(self._limits.max_request_bytes, versioned=True)
             flow = Flow(frames, lambda _: call.cancel(), allowance)
@@ -85,7 +89,7 @@ class CallServer:
         return opened
 
     def _allowance(self, connection: Connection) -> Allowance:
-        """One for all connections by the same certificate."""
+        """Return the memory budget shared by all connections with the same certificate."""
         number = connection.certificate.serial_number
         allowance = self._allowances.get(number)
         if allowance is None:
@@ -93,11 +97,11 @@ class CallServer:
         return allowance
 
     async def drained(self) -> None:
-        """Wait until no call is under way."""
+        """Wait until no call is in progress."""
         await self._crew.idle()
 
     async def _serve(self, flow: Flow, identify: Identify, alpn: str) -> None:
-        """One call, from its head to the end of its answer."""
+        """Serve one call, from its head to the end of its response."""
         try:
             head = await self._head(flow)
             row = BY_KEY.get(head.method)
@@ -114,8 +118,8 @@ class CallServer:
             _log.info("cut off a caller that has stopped reading", wire=self._wire)
         except Exception:
             _log.exception("serving a call over QUIC failed on a defect")
-            words = "the call failed inside the daemon: its log says more"
-            flow.end(framing.failure(BlixardError(Code.INTERNAL, words)))
+            message = "the call failed inside the daemon: its log says more"
+            flow.end(framing.failure(BlixardError(Code.INTERNAL, message)))
         finally:
             flow.ignore()
 
@@ -154,7 +158,7 @@ class CallServer:
             raise
 
     async def _owed(self, flow: Flow, kind: Frame) -> bytes:
-        """The content of the frame that has to come next."""
+        """Return the content of the next frame, which must be of the given kind."""
         frame = flow.take() or await self._in_time(flow.next())
         if frame is None or frame[0] != kind:
             raise invalid("frame", f"a {kind.name.lower()} has to come")
@@ -164,7 +168,7 @@ class CallServer:
         return await self._in_time(flow.part())
 
     async def _in_time(self, coming: Coroutine[Any, Any, T]) -> T:
-        """What a caller owes."""
+        """Await input from the caller within the read timeout."""
         try:
             async with asyncio.timeout(self._limits.read_seconds):
                 return await coming
@@ -176,7 +180,7 @@ class CallServer:
 
 
 class _Sent(AsyncIterator[T]):
-    """What a caller sends after its request, until there is no more."""
+    """Iterates over the input that a caller sends after its request."""
 
     def __init__(self, coming: Callable[[], Awaitable[T | None]]) -> None:
         self._coming = coming
@@ -189,7 +193,7 @@ class _Sent(AsyncIterator[T]):
 
 
 async def _item(flow: Flow, method: Method) -> Value | None:
-    # Who converses may be silent as long as they like.
+    # A bidirectional call has no read timeout.
     flow.done()
     frame = await flow.next()
     if frame is None:

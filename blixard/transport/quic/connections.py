@@ -1,4 +1,4 @@
-"""A client's connections to one peer: one a service, made when first needed and used again."""
+"""A client's connections to one peer: one per ALPN protocol, created on demand and reused."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from blixard.transport.unreachable import NotSent, unavailable
 
 
 class Connections:
-    """Opens streams to a peer. `target` is what errors call it.
+    """Opens streams to a peer. `target` is the peer's name in error messages.
 
-    :param server_name: the name that the peer's certificate has to have.
+    :param server_name: the name that the peer's certificate must contain.
     """
 
     def __init__(self, engine: Engine, address: PeerAddress, *, server_name: str) -> None:
@@ -27,29 +27,31 @@ class Connections:
         self.target = f"{host}:{address.port}"
 
     def open_now(self, alpn: str, flow: Flow) -> bool:
-        """Give a call its stream, if there is a connection."""
+        """Open a stream for `flow` on an existing connection. Return False if there is none."""
         held = self._held.get(alpn)
         if held is None:
             return False
         try:
             flow.stream = held.open(flow)
-        except BlixardError:  # it has ended
+        except BlixardError:  # the connection has ended
             del self._held[alpn]
             return False
         return True
 
     async def open(self, alpn: str, flow: Flow) -> None:
-        """Give a call its stream. :raises NotSent: with the code of Engine.connect."""
+        """Open a stream for `flow`.
+        :raises NotSent: with the code from Engine.connect.
+        """
         while not self.open_now(alpn, flow):
             task = self._connecting.get(alpn)
             if task is None:
                 task = spawn(self._connect(alpn), name=f"connect {alpn}", on_failure=_told)
                 self._connecting[alpn] = task
-            # All who wait share it; one who gives up leaves it to the others.
+            # All waiters share the attempt, so one waiter's cancellation must not cancel it.
             await asyncio.shield(task)
 
     def close(self) -> None:
-        """End every connection, and the calls on them."""
+        """Close all connections and end their calls."""
         for task in self._connecting.values():
             task.cancel()
         for connection in self._held.values():
@@ -72,4 +74,4 @@ class Connections:
 
 
 def _told(error: BaseException) -> None:
-    """Whoever waits for the connection hears of it."""
+    """Ignore the error: the tasks that wait for the connection receive it."""

@@ -1,4 +1,4 @@
-"""Calls in few tasks: making one and clearing it away costs as much as a small call itself."""
+"""Runs calls in shared tasks, because a task per call costs as much as a small call itself."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from blixard.aiokit.tasks import spawn
 
 
 class Job:
-    """One call's work. It may be cancelled as a task may."""
+    """The work of one call. Can be cancelled like a task."""
 
     __slots__ = ("task", "work")
 
     def __init__(self, work: Coroutine[Any, Any, None]) -> None:
         self.work: Coroutine[Any, Any, None] | None = work
         self.task: asyncio.Task[None] | None = None
-        """Who does it, while it is under way."""
+        """The task that runs the job, while the job is running."""
 
     def cancel(self) -> None:
-        """End it, if it has not ended."""
+        """Cancel the job unless it has finished."""
         if self.task is not None:
             self.task.cancel()
         elif self.work is not None:
@@ -30,12 +30,12 @@ class Job:
 
 
 class Crew:
-    """Does what it is given in the order it comes, and nobody waits for another's work.
+    """Starts jobs in order, without letting one job block another.
 
-    A task does one job after the other as long as none has to wait. Once one has, each of the
-    others gets its own.
+    One task runs the jobs in sequence as long as none of them suspends. Once a job suspends, each
+    remaining job gets its own task.
 
-    :param on_failure: called with the exception that a job ended with.
+    :param on_failure: called with the exception that ended a job.
     """
 
     def __init__(self, on_failure: Callable[[BaseException], None]) -> None:
@@ -45,7 +45,7 @@ class Crew:
         self._begun = False
 
     def begin(self, work: Coroutine[Any, Any, None]) -> Job:
-        """Do this from the loop's next turn on."""
+        """Schedule `work` to start in the next event loop iteration."""
         job = Job(work)
         self._waiting.append(job)
         if not self._begun:
@@ -55,7 +55,7 @@ class Crew:
         return job
 
     async def idle(self) -> None:
-        """Wait until nothing is under way."""
+        """Wait until no job is running."""
         while self._tasks:
             await asyncio.wait(self._tasks)
 
@@ -65,7 +65,7 @@ class Crew:
         task.add_done_callback(self._tasks.discard)
 
     def _look(self) -> None:
-        """The first task has had its turn. What it has left must not wait for it."""
+        """Start a task for each job that the first task did not reach in its first run."""
         self._begun = False
         for _ in self._waiting:
             self._hire()

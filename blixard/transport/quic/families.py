@@ -1,7 +1,7 @@
-"""One ALPN protocol a service: ``blixard/vm-image/1`` for VmImageService.
+"""Names one ALPN protocol per service, such as ``blixard/vm-image/1`` for VmImageService.
 
-A connection carries the calls of one service, so that who only looks at health shares no
-congestion window with images.
+A connection carries the calls of one service, so that health checks do not share a congestion
+window with image transfers.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _WORD_BEGINS = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
 
 def alpn(service: str) -> str:
-    """The protocol of a service."""
+    """Return the ALPN protocol of a service."""
     words = _WORD_BEGINS.sub("-", service.removesuffix("Service")).lower()
     return f"blixard/{words}/{VERSION}"
 
@@ -29,9 +29,9 @@ _ON_REQUEST = frozenset({ALPNS["VmService"], ALPNS["VmImageService"]})
 
 
 def offered(listed: Collection[str]) -> tuple[str, ...]:
-    """The protocols that a node serves: `listed` says which of VMs' and images' are among them.
+    """Return the protocols that a node serves. The VM and image protocols must be in `listed`.
 
-    :raises BlixardError: INVALID_ARGUMENT for a name that no service has.
+    :raises BlixardError: INVALID_ARGUMENT for a name that belongs to no service.
     """
     known = tuple(ALPNS.values())
     for name in listed:

@@ -1,4 +1,4 @@
-"""One call's stream for coroutines: frames in, frames out, neither faster than it is read."""
+"""Reads and writes one call's frames from coroutines, with backpressure in both directions."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from blixard.transport.quic.framing import CANCELLED, Frames
 from blixard.transport.quic.ports import Stream
 
 LONG = MIB // 16
-"""A reply that is shorter is not counted."""
+"""A reply up to this size is not charged to the caller's memory budget."""
 FULL = 2 * MIB
-"""What a stream holds whose writer has to wait."""
+"""The memory charged for a stream whose writer is blocked."""
 
 
 class Flow:
-    """The Reader of one stream. One coroutine reads at a time, and one writes.
+    """The Reader of one stream. Supports one reading and one writing coroutine at a time.
 
-    What has arrived stays as it came until somebody asks for it, and only then may the peer send
-    as much more: who stands still costs a window, and one frame.
+    Received data is buffered unparsed until it is requested, and only then is the peer granted more
+    credit. A stalled reader therefore costs one window plus one frame.
 
-    :param on_broken: called when the peer gives the stream up or its connection ends.
-    :param allowance: pays for what this side holds of the call; None: nobody counts.
+    :param on_broken: called when the peer aborts the stream or the connection ends.
+    :param allowance: the budget charged for the call's buffered data. None disables accounting.
     """
 
     __slots__ = (
@@ -64,9 +64,9 @@ class Flow:
         self._writing: asyncio.Future[None] | None = None
         self.stream: Stream
         self.why: BlixardError | None = None
-        """Why nothing more comes or goes, where it did not end well."""
+        """The error that ended the stream, if any."""
 
-    # What the engine tells.
+    # Events from the engine.
 
     def received(self, data: bytes, end: bool) -> None:
         """As Reader.received."""
@@ -87,18 +87,18 @@ class Flow:
         """As Reader.broken."""
         self._on_broken(code)
 
-    # What the call does.
+    # The call's interface.
 
     def fail(self, why: BlixardError) -> None:
-        """Have reader and writer raise this, once what has arrived is read."""
+        """Make the writer raise `why`, and the reader too after the buffered data."""
         self.why = self.why or why
         _wake(self._reading)
         _wake(self._writing)
 
     def take(self) -> tuple[int, bytes] | None:
-        """The next frame, its kind and content, if it is here.
+        """Return the next frame's kind and content, or None if no frame is complete.
 
-        :raises BlixardError: what it is refused for.
+        :raises BlixardError: if the frame is invalid or the memory budget is exceeded.
         """
         if self._refused is not None:
             raise self._refused
@@ -110,7 +110,9 @@ class Flow:
         return frame
 
     async def next(self) -> tuple[int, bytes] | None:
-        """The next frame; None after the last. :raises BlixardError: as `take`, and `why`."""
+        """Return the next frame, or None at the end.
+        :raises BlixardError: as `take`, or `why`.
+        """
         while (frame := self.take()) is None:
             if self._ended:
                 if self._frames.held:
@@ -120,7 +122,7 @@ class Flow:
         return frame
 
     async def part(self) -> bytes | None:
-        """What follows the last frame, as it comes; None after its end. :raises: `why`."""
+        """Return the next raw bytes after the last frame, or None at the end. May raise `why`."""
         if data := self._frames.rest():
             return data
         while not self._parts:
@@ -134,17 +136,17 @@ class Flow:
         return data
 
     def done(self) -> None:
-        """Nothing is kept of the frames that were taken."""
+        """Release the memory charge for the frames that were taken."""
         count = self._framed - self._frames.held
         self._framed -= count
         self._let_go(count)
 
     async def send(self, data: bytes, *, within: float | None = None) -> None:
-        """Send; returns when there is room for more.
+        """Send data and wait for buffer space.
 
-        :param within: seconds after which the peer is given up; None: it may take for ever.
-        :raises BlixardError: `why`.
-        :raises ConnectionError: where the peer takes nothing.
+        :param within: seconds to wait before resetting the stream. None waits indefinitely.
+        :raises BlixardError: `why`, or RESOURCE_EXHAUSTED if the memory budget is exceeded.
+        :raises ConnectionError: if the peer stops reading.
         """
         if self.why is not None:
             raise self.why
@@ -153,14 +155,14 @@ class Flow:
                 with self._holding(FULL):
                     await self._room(within)
             except BlixardError:
-                if self.why is None:  # too many streams of this caller wait to be read
+                if self.why is None:  # too many of this caller's streams are blocked
                     self.stream.reset(CANCELLED)
                 raise
 
     async def deliver(self, data: bytes = b"", *, within: float) -> None:
-        """Send the last there is; returns when the peer has nearly all of it. Errors: as `send`.
+        """Send the last data and wait until most of it is acknowledged. Raises as `send` does.
 
-        :raises BlixardError: RESOURCE_EXHAUSTED where the caller holds too much; nothing is sent.
+        :raises BlixardError: RESOURCE_EXHAUSTED if the memory budget is exceeded. Nothing is sent.
         """
         if len(data) > LONG:
             with self._holding(len(data)):
@@ -169,12 +171,12 @@ class Flow:
             await self._last(data, within)
 
     def end(self, data: bytes = b"") -> None:
-        """Send the last there is."""
+        """Send the last data without waiting."""
         self._said_end = True
         self.stream.write(data, end=True)
 
     def ignore(self) -> None:
-        """Read no more: what still comes is dropped."""
+        """Stop reading, and discard further data."""
         self._deaf = True
         while self._parts:
             self._let_go(len(self._taken()))
@@ -182,7 +184,7 @@ class Flow:
         self._framed = 0
 
     def leave(self) -> None:
-        """Have nothing to do with the call any more; the peer is told if it is not over."""
+        """Abandon the call. Resets the stream unless both directions have ended."""
         self.ignore()
         if not (self._ended and self._said_end):
             self.stream.reset(CANCELLED)
@@ -193,7 +195,7 @@ class Flow:
             await self._room(within)
 
     async def _room(self, within: float | None) -> None:
-        """Wait until the peer has most of what was written."""
+        """Wait until the peer has acknowledged most of the written data."""
         self._writing = asyncio.get_running_loop().create_future()
         try:
             async with asyncio.timeout(within):
@@ -206,7 +208,9 @@ class Flow:
 
     @contextmanager
     def _holding(self, count: int) -> Iterator[None]:
-        """Pay for bytes that go out. :raises BlixardError: as `Allowance.spend`."""
+        """Charge outgoing bytes to the budget.
+        :raises BlixardError: as `Allowance.spend`.
+        """
         if self._allowance is None:
             yield
             return
@@ -221,7 +225,7 @@ class Flow:
             allowance.spend(count)
         except BlixardError as error:
             self._refused = error
-            allowance.regain(-count)  # `ignore` lets go of it
+            allowance.regain(-count)  # charge anyway, because `ignore` releases these bytes
             self.ignore()
 
     def _let_go(self, count: int) -> None:
@@ -234,7 +238,7 @@ class Flow:
         return data
 
     async def _more(self) -> None:
-        """Wait for what comes next."""
+        """Wait for more input."""
         if self.why is not None:
             raise self.why
         self._reading = asyncio.get_running_loop().create_future()

@@ -1,12 +1,12 @@
-"""Calls as the bytes of a stream. Pure: from bytes to frames and back.
+"""The wire format of calls on QUIC streams. Does no I/O.
 
-A call has a stream of its own. Its caller sends one byte with VERSION, then frames: the head, the
-request, and further items if the call is bidirectional. An upload's bytes follow its request as
-they are. The other side answers with frames: messages, or at last an error. Each direction ends
-with the stream's own end; a call that is given up is a stream that is reset.
+Each call has its own stream. The caller sends one byte with VERSION, then frames: the head, the
+request, and further items if the call is bidirectional. An upload's body follows its request
+unframed. The server responds with message frames, and with a final error frame on failure. Each
+direction ends with the end of the stream. A cancelled call resets the stream.
 
-A frame is its kind (one byte), the length of its content (four, big-endian) and the content: the
-head and errors in MessagePack, messages as the protobuf of the schema.
+A frame is its kind (one byte), its content length (four bytes, big-endian) and the content. Heads
+and errors are MessagePack; messages are the schema's protobuf.
 """
 
 from __future__ import annotations
@@ -36,17 +36,19 @@ _LONGEST: dict[int, int] = {Frame.HEAD: 32 * 1024, Frame.ERROR: 64 * 1024}
 
 
 CANCELLED = 1
-"""The code of a stream that its caller has reset."""
+"""The reset code of a cancelled call."""
 
 
 class Head(msgspec.Struct, frozen=True, array_like=True):
-    """What a call brings beside its request. New fields go to the end, with a default.
+    """A call's metadata. New fields must be appended, with a default.
 
-    `method`: ``Service/Method``. `seconds`: what is left until its deadline; None without one.
-    `caller`: the name that the caller gives itself. `authorization`: ``Bearer blx_...``, or empty
-    where the certificate says who calls. `incarnation`: the cluster's, as a member knows it; 0 from
-    who is none. `principal`: on whose behalf a member calls, in MessagePack; empty for itself.
-    `address`: that caller's.
+    - `method`: ``Service/Method``.
+    - `seconds`: the time until the deadline, or None.
+    - `caller`: the caller's self-reported name.
+    - `authorization`: ``Bearer blx_...``, or empty if the certificate identifies the caller.
+    - `incarnation`: the cluster incarnation as the calling node knows it; 0 for other callers.
+    - `principal`: the principal for which a node calls, in MessagePack; empty for its own calls.
+    - `address`: that principal's address.
     """
 
     method: str
@@ -76,7 +78,7 @@ _CODES = {code.value: code for code in Code}
 
 
 def opening(head: Head, request: bytes) -> bytes:
-    """The beginning of a call, and all of a call with one request."""
+    """Encode the version, head and request, which are all that a unary call sends."""
     content = _encode(head)
     return b"".join(
         (
@@ -90,14 +92,16 @@ def opening(head: Head, request: bytes) -> bytes:
 
 
 def message(content: bytes) -> bytes:
-    """The frame of a message. :raises BlixardError: INVALID_ARGUMENT for one of 4 GiB."""
+    """Encode a message frame.
+    :raises BlixardError: INVALID_ARGUMENT from 4 GiB on.
+    """
     if len(content) > _ANY_LENGTH:
         raise BlixardError(Code.INVALID_ARGUMENT, f"a message has at most {_ANY_LENGTH} bytes")
     return _pack(Frame.MESSAGE, len(content)) + content
 
 
 def failure(error: BlixardError) -> bytes:
-    """The frame of an error."""
+    """Encode an error frame."""
     text = _sendable(error.message[:_MESSAGE_CHARACTERS_MAX])
     field = _sendable(error.field[:_FIELD_CHARACTERS_MAX])
     content = _encode(_Error(error.code.value, text, field, error.retry_after))
@@ -105,7 +109,9 @@ def failure(error: BlixardError) -> bytes:
 
 
 def head_of(content: bytes) -> Head:
-    """What a head frame says. :raises BlixardError: INVALID_ARGUMENT."""
+    """Decode a head frame.
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     try:
         return _decode_head(content)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -113,19 +119,19 @@ def head_of(content: bytes) -> Head:
 
 
 def error_of(content: bytes) -> BlixardError:
-    """What an error frame says. A code that this version does not know becomes INTERNAL.
+    """Decode an error frame. A code that this version does not know becomes INTERNAL.
 
     :raises BlixardError: INTERNAL where the frame cannot be read.
     """
     try:
-        said = _decode_error(content)
+        decoded = _decode_error(content)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise BlixardError(Code.INTERNAL, f"the error cannot be read: {error}") from error
     return BlixardError(
-        _CODES.get(said.code, Code.INTERNAL),
-        said.message,
-        field=said.field,
-        retry_after=said.retry_after,
+        _CODES.get(decoded.code, Code.INTERNAL),
+        decoded.message,
+        field=decoded.field,
+        retry_after=decoded.retry_after,
     )
 
 
@@ -134,10 +140,10 @@ def _sendable(text: str) -> str:
 
 
 class Frames:
-    """Takes a stream's bytes as they come and gives its frames, and keeps no more than one.
+    """Parses a stream's bytes into frames incrementally, buffering at most one partial frame.
 
-    :param limit: longest content of a message.
-    :param versioned: the first byte is the version.
+    :param limit: the maximum content length of a message.
+    :param versioned: whether the first byte is the version.
     """
 
     __slots__ = ("_at", "_data", "_limit", "_versioned", "_wanted")
@@ -151,11 +157,11 @@ class Frames:
 
     @property
     def held(self) -> int:
-        """How many bytes are kept, of a frame that is not whole."""
+        """The number of buffered bytes that have not been returned as a frame."""
         return len(self._data) - self._at
 
     def feed(self, data: bytes) -> None:
-        """The next bytes. Take what `next` gives before there are more."""
+        """Add bytes. Call `next` until it returns None before adding more."""
         if self._at == len(self._data):
             self._data = data
         else:
@@ -167,10 +173,10 @@ class Frames:
         self._at = 0
 
     def next(self) -> tuple[int, bytes] | None:
-        """The next frame, its kind and content; None where it is not whole yet.
+        """Return the next frame's kind and content, or None if the frame is incomplete.
 
-        :raises BlixardError: UNSUPPORTED for another version, INVALID_ARGUMENT for what is no
-            frame, RESOURCE_EXHAUSTED for one that is too long, before its content has come.
+        :raises BlixardError: UNSUPPORTED for another version; INVALID_ARGUMENT for an invalid
+            frame; RESOURCE_EXHAUSTED for a frame that is too long, before its content has arrived.
         """
         data, at = self._data, self._at
         if len(data) - at < self._wanted:
@@ -197,7 +203,7 @@ class Frames:
         return kind, bytes(data[begin:end])
 
     def rest(self) -> bytes:
-        """What came after the last frame, where no frames follow."""
+        """Remove and return the unframed bytes after the last frame."""
         data, self._data = bytes(self._data[self._at :]), b""
         self._at = 0
         return data

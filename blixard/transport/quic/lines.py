@@ -1,4 +1,4 @@
-"""Lines over QUIC, both ends: a stream each, with the frames of calls."""
+"""Both ends of peer streams over QUIC. Each uses one QUIC stream and the framing of calls."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from blixard.transport.quic.visitors import Visitors
 from blixard.transport.unreachable import unavailable
 
 ALPN = f"blixard/raft/{VERSION}"
-# Connections of their own: what they do to a congestion window is no business of Raft's.
+# Snapshots and images use separate connections, so as not to share Raft's congestion window.
 SNAPSHOT_ALPN = f"blixard/raft-snapshot/{VERSION}"
 IMAGE_ALPN = f"blixard/image-line/{VERSION}"
 ALPNS = (ALPN, SNAPSHOT_ALPN, IMAGE_ALPN)
@@ -32,9 +32,9 @@ _log = structlog.get_logger(__name__)
 
 
 class QuicLine:
-    """As lines.Line.
+    """Implements `blixard.transport.lines.Line`.
 
-    :param current: whether these are still the connections to that member.
+    :param current: returns whether `connections` are still the current connections to the node.
     """
 
     def __init__(
@@ -110,7 +110,7 @@ class QuicLine:
 
 
 class _Flow(Flow):
-    """Tells of its end, for who does not read."""
+    """A Flow that reports its end through a callback, for an owner that is not reading."""
 
     __slots__ = ("_on_end", "ended")
 
@@ -133,7 +133,7 @@ class _Flow(Flow):
 
 
 class LineServer:
-    """The lines that members open. `accept` is for an engine to listen with, for ALPNS."""
+    """Serves the peer streams that nodes open. Pass `accept` to an engine's `listen` for ALPNS."""
 
     def __init__(self, visitors: Visitors, answer: Answer) -> None:
         self._visitors = visitors
@@ -141,7 +141,7 @@ class LineServer:
         self._connections: WeakSet[Connection] = WeakSet()
 
     def accept(self, connection: Connection) -> Callable[[Stream], Reader]:
-        """As ports.Accept: for members alone, whatever others bring."""
+        """As ports.Accept. Admits only nodes, regardless of any token."""
         member = identity_of(connection.certificate).number
         identify = self._visitors.admit(connection)
         self._connections.add(connection)
@@ -156,7 +156,7 @@ class LineServer:
         return opened
 
     def close(self) -> None:
-        """End all lines, which go on for ever by themselves. Raft goes another way."""
+        """End all peer streams, which never end on their own. Raft falls back to gRPC."""
         for connection in tuple(self._connections):
             connection.close(reason="the node is shutting down")
 
@@ -166,7 +166,7 @@ class LineServer:
             if first is None or first[0] != Frame.HEAD:
                 raise invalid("frame", "a head has to come")
             head = framing.head_of(first[1])
-            identify(replace(head, authorization=""))  # no token stands in for a member
+            identify(replace(head, authorization=""))  # a token cannot replace a node's identity
             if head.method not in PURPOSES:
                 raise BlixardError(Code.UNSUPPORTED, f"members have no line for {head.method!r}")
             await flow.next()  # the empty request
@@ -180,8 +180,8 @@ class LineServer:
             flow.end(framing.failure(error))
         except Exception:
             _log.exception("serving a member's line failed on a defect")
-            words = "the line failed inside the daemon: its log says more"
-            flow.end(framing.failure(BlixardError(Code.INTERNAL, words)))
+            message = "the line failed inside the daemon: its log says more"
+            flow.end(framing.failure(BlixardError(Code.INTERNAL, message)))
         flow.ignore()
 
 

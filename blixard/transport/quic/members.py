@@ -1,4 +1,4 @@
-"""Calls to the other members of the cluster over QUIC."""
+"""Opens calls and peer streams to the cluster's other nodes over QUIC."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from blixard.transport.quic.ports import PeerAddress
 
 
 class QuicMembers:
-    """Implements transport.strategy.peers.Wire and transport.lines.Lines.
+    """Implements `blixard.transport.strategy.peers.Wire` and `blixard.transport.lines.Lines`.
 
-    Members are found as for gRPC, by the replicated table: their UDP port has the same number.
+    Nodes have the same address as for gRPC: the UDP port has the same number as the TCP port.
 
-    :param address: where others reach this node, ``HOST:PORT``; told with Raft's lines.
-    :param find: where a member is, by its number, ``HOST:PORT``; '' where that is not known.
+    :param address: this node's advertised ``HOST:PORT``, sent when a peer stream opens.
+    :param find: returns a node's ``HOST:PORT`` for its number, or '' if unknown.
     """
 
     def __init__(
@@ -67,18 +67,18 @@ class QuicMembers:
         )
 
     def revive(self, member: int, purpose: str) -> None:
-        """As Lines.revive: each attempt is a new one here."""
+        """As Lines.revive. Does nothing, because QUIC connections have no backoff."""
 
     def present(self, credentials: NodeCredentials) -> None:
-        """Prove with this certificate who this node is, on connections from now on."""
+        """Use this certificate on future connections."""
         self._engine.present(credentials)
 
     def moved(self, address: str) -> None:
-        """Others reach this node there from now on: they are told with the next line."""
+        """Advertise a new address for this node, starting with the next peer stream."""
         self._address = address
 
     def forget(self, member: int) -> None:
-        """End all calls to a member."""
+        """End all calls to a node."""
         _, connections = self._held.pop(member, ("", None))
         if connections is not None:
             connections.close()
@@ -100,10 +100,10 @@ class QuicMembers:
             )
         self.forget(to)
         host, _, port = address.rpartition(":")
-        # The certificate is to be that member's; under which name it is reached does not matter.
-        there = NodeIdentity(cluster_id=self._cluster_id, name="", number=to)
+        # Verify the node's identity in the certificate, regardless of the address used.
+        peer = NodeIdentity(cluster_id=self._cluster_id, name="", number=to)
         connections = Connections(
-            self._engine, PeerAddress(host.strip("[]"), int(port)), server_name=there.host
+            self._engine, PeerAddress(host.strip("[]"), int(port)), server_name=peer.host
         )
         self._held[to] = address, connections
         return connections

@@ -1,7 +1,7 @@
-"""What calls over QUIC ask of an engine: connections to a peer by ALPN, and their streams.
+"""The interfaces of a QUIC engine: connections to a peer by ALPN, and their streams.
 
-Everything runs on the event loop. What arrives is told by plain calls and in bursts, not by
-awaitables: a task for each datagram would cost more than the call that it carries.
+Everything runs on the event loop. Received data is delivered in bursts through plain callbacks
+rather than awaitables, because a task per datagram would cost more than the call it carries.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ class PeerAddress:
 
 
 class Reader(Protocol):
-    """Told what arrives on one stream. Its calls return at once and raise nothing."""
+    """Receives the events of one stream. The callbacks must not block or raise."""
 
     def received(self, data: bytes, end: bool) -> None:
-        """The next bytes, in order; `end`: the peer sends no more."""
+        """Handle the next bytes, in order. `end` is true if the peer sends no more."""
         ...
 
     def writable(self) -> None:
-        """The stream takes bytes again, after `Stream.write` said that it is full."""
+        """Handle that the stream accepts data again, after `Stream.write` returned False."""
         ...
 
     def broken(self, code: int) -> None:
-        """The peer reset the stream, or its connection ended. Nothing more is told."""
+        """Handle a reset by the peer or the end of the connection. No further events follow."""
         ...
 
 
@@ -41,30 +41,30 @@ class Stream(Protocol):
     """One bidirectional stream."""
 
     def write(self, data: bytes, *, end: bool = False) -> bool:
-        """Send bytes after those before; False: wait for `Reader.writable` before more.
+        """Send bytes. Return False if the writer should wait for `Reader.writable`.
 
-        With the last ones, False: `Reader.writable` says when the peer has nearly all of them.
-        What is written is kept until the peer has it, so whoever goes on after False pays in
-        memory. Nothing happens on a stream that is broken.
+        After the last write, False means that `Reader.writable` is called when nearly all data is
+        acknowledged. Data is buffered until it is acknowledged, so ignoring False costs memory.
+        Writing to a broken stream does nothing.
         """
         ...
 
     def consumed(self, count: int) -> None:
-        """The application has dealt with that many bytes: the peer may send as many more.
+        """Grant the peer flow control credit for `count` bytes that the application consumed.
 
-        The bound of what a slow reader costs. Bytes that are never consumed keep their place.
+        This bounds the memory that a slow reader costs. Unconsumed bytes keep occupying the window.
         """
         ...
 
     def reset(self, code: int) -> None:
-        """Give both directions up; `Reader.broken` is not told."""
+        """Abort both directions. `Reader.broken` is not called."""
         ...
 
 
 class Connection(Protocol):
-    """An authenticated connection. `certificate` is the peer's, its chain checked; never absent.
+    """An authenticated connection. `certificate` is the peer's, always present and verified.
 
-    It says which member the peer is (`identity_of`), and its peer id (`certified_id`).
+    The certificate gives the peer's node identity (`identity_of`) and peer ID (`certified_id`).
     """
 
     certificate: x509.Certificate
@@ -72,46 +72,52 @@ class Connection(Protocol):
 
     @property
     def address(self) -> PeerAddress:
-        """Where the peer is now: a client may move."""
+        """The peer's current address. A client's address can change."""
         ...
 
     def open(self, reader: Reader) -> Stream:
-        """A new stream. :raises BlixardError: UNAVAILABLE where the connection has ended."""
+        """Open a stream.
+        :raises BlixardError: UNAVAILABLE if the connection has ended.
+        """
         ...
 
     async def closed(self) -> str:
-        """Wait for its end: why it ended."""
+        """Wait until the connection ends, and return the reason."""
         ...
 
     def close(self, code: int = 0, reason: str = "") -> None:
-        """End it at once, and every stream of it with `Reader.broken`."""
+        """Close the connection immediately, and call `Reader.broken` for each stream."""
         ...
 
 
 Accept = Callable[[Connection], Callable[[Stream], Reader]]
-"""Told of a connection that a peer made, it returns who is told of each stream that the peer opens
-on it. It may refuse: a BlixardError closes the connection with its message."""
+"""Called for each incoming connection. Returns the callback for each stream that the peer opens.
+
+Raising a BlixardError refuses the connection and closes it with the error's message.
+"""
 
 
 class Engine(Protocol):
     """Connects to peers and listens for them, on one UDP port."""
 
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
-        """A connection to the peer that the certificate for `server_name` names.
+        """Connect to a peer whose certificate contains `server_name`.
 
-        A member has a name by its number (`NodeIdentity.host`) and one by its peer id
-        (`peer_id.host_of`): with the latter this connects to an id, wherever it is.
+        A node has one name for its number (`NodeIdentity.host`) and one for its peer ID
+        (`blixard.security.peer_id.host_of`). The latter verifies a peer ID at any address.
 
-        :raises BlixardError: UNAVAILABLE where nobody answers, UNAUTHENTICATED where either side
-            refused the other's certificate, UNSUPPORTED where the peer does not know the ALPN;
-            and what the peer's `accept` refused it with.
+        :raises BlixardError: UNAVAILABLE if the peer does not respond; UNAUTHENTICATED if either
+            side refuses the other's certificate; UNSUPPORTED if the peer does not know the ALPN; or
+            the error with which the peer's `accept` refused the connection.
         """
         ...
 
     async def listen(self, host: str, port: int, *, alpns: Sequence[str], accept: Accept) -> int:
-        """Serve these ALPNs: the port. :raises OSError: where the address cannot be bound."""
+        """Serve these ALPNs and return the port.
+        :raises OSError: if binding fails.
+        """
         ...
 
     async def close(self, *, grace_seconds: float = 0) -> None:
-        """Take no new connections and streams, let what is under way finish, then end all."""
+        """Refuse new connections and streams, wait for the grace period, and close everything."""
         ...

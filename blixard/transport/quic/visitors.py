@@ -1,4 +1,4 @@
-"""Who calls over QUIC: members and callers by their certificate, others by a token besides."""
+"""Authenticates QUIC callers by node certificate, client certificate or an additional token."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from blixard.transport.quic.ports import Connection
 
 
 class Visitors:
-    """`admit` is for a CallServer."""
+    """Authenticates connections and their calls. Pass `admit` to a CallServer."""
 
     def __init__(self, dispatcher: Dispatcher, admission: Admission) -> None:
         self._dispatcher = dispatcher
@@ -26,7 +26,7 @@ class Visitors:
         self._members: dict[int, WeakSet[Connection]] = {}
 
     def admit(self, connection: Connection) -> Identify:
-        """As call_server.Admit. A node that was removed is turned away whatever it brings."""
+        """As call_server.Admit. A removed node is refused even if it presents a token."""
         host = connection.address.host
         address = f"{host}:{connection.address.port}"
         try:
@@ -39,7 +39,7 @@ class Visitors:
         return lambda head: self._identify(member, head, address)
 
     def forget(self, member: int) -> None:
-        """A member was removed: end its connections, and its calls with them."""
+        """Close a removed node's connections, which ends its calls."""
         for connection in tuple(self._members.pop(member, ())):
             connection.close(reason="this node is no member of the cluster any more")
 

@@ -1,8 +1,8 @@
-"""How many may be at the door at a time: a flood of handshakes costs neither memory nor the others.
+"""Limits concurrent handshakes, so that a flood cannot exhaust memory or block other peers.
 
-A handshake that nobody finishes holds memory until its time is over. Few of them go in at once.
-More have to show first that they get what is sent to their address, which costs this node nothing
-(a Retry, RFC 9000, 8.1.2); and then there is a bound for each host, and one for all.
+An unfinished handshake holds memory until it times out. A few handshakes are admitted immediately.
+Beyond those, a client must first validate its address with a stateless Retry (RFC 9000, 8.1.2). A
+limit per host and a total limit then apply.
 """
 
 from __future__ import annotations
@@ -23,32 +23,33 @@ _ID_BYTES = 8
 
 
 class TooMany(Exception):
-    """No more handshakes now; whoever means it tries again by itself."""
+    """The handshake is not admitted now. A legitimate client retries automatically."""
 
 
 class Admission:
-    """Counts handshakes that are under way."""
+    """Counts the handshakes in progress."""
 
     def __init__(self) -> None:
         self._hosts: Counter[str] = Counter()
         self._tokens = QuicRetryTokenHandler()
 
     def enter(self, host: str) -> None:
-        """A handshake begins."""
+        """Count a handshake that starts."""
         self._hosts[host] += 1
 
     def leave(self, host: str) -> None:
-        """It is over, one way or the other."""
+        """Count a handshake that has succeeded or failed."""
         self._hosts[host] -= 1
         if not self._hosts[host]:
             del self._hosts[host]
 
     def judge(self, header: QuicHeader, address: Address, now: float) -> tuple[bytes | None, bytes]:
-        """Whether a first packet may begin a handshake.
+        """Decide whether an Initial packet may start a handshake.
 
-        :return: the connection id that the client began with where this one comes after a Retry,
-            or None; and the Retry to send instead of letting it in, empty where it may.
-        :raises TooMany: where it may not, and gets no answer.
+        :return: the client's original connection ID if the packet follows a Retry, else None; and
+            the Retry packet to send instead of admitting the client, or b'' if the client is
+            admitted.
+        :raises TooMany: if the packet must be dropped without a response.
         """
         if header.token:
             try:

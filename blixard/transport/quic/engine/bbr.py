@@ -1,9 +1,9 @@
-"""Congestion control in the manner of BBR: send as fast as the path delivers, whatever it loses.
+"""BBR-style congestion control, based on the delivery rate rather than on loss. Does no I/O.
 
-Cubic and Reno take each loss for a full queue, and on a path of 20 ms that loses 1% they end up at
-a thirtieth of what it carries. This one measures once a round trip how much has been delivered,
-paces itself by the best of the last rounds, and keeps about two round trips' worth under way.
-After Cardwell et al., "BBR: Congestion-Based Congestion Control" (2016); no code of theirs. Pure.
+Cubic and Reno treat each loss as a full queue. On a 20 ms path with 1% loss they reach a thirtieth
+of its capacity. This controller measures the delivery rate once per round trip, paces at the best
+rate of the recent rounds, and keeps about two round trips of data in flight. It follows Cardwell et
+al., "BBR: Congestion-Based Congestion Control" (2016), and uses none of their code.
 """
 
 from __future__ import annotations
@@ -21,27 +21,27 @@ NAME = "bbr"
 _STARTUP_GAIN = 2.77
 _DRAIN_GAIN = 0.35
 _CYCLE = (1.25, 0.75, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0)
-"""How a flow asks for more once in a while, and then lets go what that has queued."""
+"""Pacing gains: periodically probe for more bandwidth, then drain the resulting queue."""
 
 _WINDOW_GAIN = 2.0
 _ROUNDS_KEPT = len(_CYCLE) + 2
 _GROWTH, _ROUNDS_WITHOUT = 1.25, 3
 _LOSS_MAX = 0.2
-"""Above this, what the path delivered some rounds ago says nothing any more."""
+"""Above this loss rate, the bandwidth samples of earlier rounds are discarded."""
 
 _TURN_SECONDS = 0.005
-"""How long an event loop may be busy with something else: no answer comes meanwhile."""
+"""How long the event loop may be busy with other work, during which no ACK is processed."""
 
 _RTT_SECONDS = 10.0
-"""How long the shortest round trip counts before it is measured anew with an empty queue."""
+"""How long the minimum RTT is valid before it is measured again with an empty queue."""
 
 _WINDOW_DATAGRAMS_MIN = 4
 _BURST_SECONDS = 0.002
-"""What is sent in one go: timers of an event loop are no finer than a millisecond."""
+"""The duration of one burst. Event loop timers have a resolution of one millisecond."""
 
 _BURST_DATAGRAMS_MIN = 10
 _LATE_SECONDS = 0.01
-"""How much of a delay is made up for, where data waited and the timer came late."""
+"""The maximum delay that the pacer makes up for when data waited on a late timer."""
 
 
 class _Mode(Enum):
@@ -52,7 +52,7 @@ class _Mode(Enum):
 
 
 class Bbr(QuicCongestionControl):
-    """The window of one connection, and its pacer."""
+    """The congestion controller and pacer of one connection."""
 
     def __init__(self, *, max_datagram_size: int) -> None:
         super().__init__(max_datagram_size=max_datagram_size)
@@ -65,14 +65,14 @@ class Bbr(QuicCongestionControl):
         self._best_before = 0.0
         self._rounds_without = 0
         self._cycle = 0
-        # This round: it ends with the answer to a packet sent after its beginning.
+        # The current round, which ends with the ACK of a packet sent after the round began.
         self._began_at = 0.0
         self._ends_with = 0
         self._next_packet = 0
         self._delivered = 0
         self._lost = 0
         self._idle = False
-        # The pacer. `_allowance` bytes may go at once; `_held`: data waits for the next.
+        # The pacer. `_allowance` bytes may be sent now. `_held`: data waits for more allowance.
         self._held = False
         self._rate = 0.0
         self._allowance = 0.0
@@ -80,19 +80,20 @@ class Bbr(QuicCongestionControl):
         self._filled_at = 0.0
         self._resumes_at = 0.0
         self.long_lost = 0
-        """How often in turn datagrams were lost that are longer than every path carries, and none
-        arrived. Those that only try a length are longer than `datagram`, and do not count."""
+        """Consecutive losses of datagrams above the minimum QUIC size, with none acknowledged. MTU
+        probes are longer than `datagram` and are not counted.
+        """
 
     def built(self, *, all_data: bool) -> None:
-        """Packets were built and counted.
+        """Record that a batch of packets was built and counted.
 
-        :param all_data: nothing is left though more could be sent, so that this round says nothing
-            about the path.
+        :param all_data: the sender ran out of data, so this round is application-limited and does
+            not measure the path.
         """
         self._building = 0
         self._idle = self._idle or all_data
 
-    # What aioquic tells a congestion controller.
+    # aioquic's congestion controller interface.
 
     def on_packet_sent(self, *, packet: QuicSentPacket) -> None:
         """As QuicCongestionControl."""
@@ -126,7 +127,7 @@ class Bbr(QuicCongestionControl):
         self.long_lost += long
 
     def on_persistent_congestion(self) -> None:
-        """As QuicCongestionControl: nothing has come through for long. Begin anew."""
+        """As QuicCongestionControl. Restart, because nothing was delivered for a long time."""
         self._samples.clear()
         self._mode = _Mode.STARTUP
         self._best_before = self._bandwidth = 0.0
@@ -169,14 +170,14 @@ class Bbr(QuicCongestionControl):
         elif self._mode is _Mode.PROBE_RTT:
             self._mode = _Mode.PROBE_BANDWIDTH
         elif now - self._rtt_at > _RTT_SECONDS:
-            # Whatever the next round trips take, with little under way, is what the path takes.
+            # With little data in flight, the next samples show the path's true RTT.
             self._mode = _Mode.PROBE_RTT
             self._rtt_at = now
             self._rtt *= _GROWTH
         elif self._mode is _Mode.DRAIN:
             if self.bytes_in_flight <= self._bandwidth * (self._rtt + _TURN_SECONDS):
                 self._mode = _Mode.PROBE_BANDWIDTH
-                self._cycle = self._next_packet  # flows that began together ask at other times
+                self._cycle = self._next_packet  # desynchronize flows that started together
         else:
             self._cycle += 1
 
@@ -197,10 +198,10 @@ class Bbr(QuicCongestionControl):
             target = int(_WINDOW_GAIN * under_way)
         self.congestion_window = max(target, least)
 
-    # What aioquic asks a pacer.
+    # aioquic's pacer interface.
 
     def next_send_time(self, now: float) -> float | None:
-        """When the next packet may go; None: now."""
+        """Return when the next packet may be sent, or None for now."""
         if not self._rate:
             return None
         if now < self._resumes_at:
@@ -214,17 +215,17 @@ class Bbr(QuicCongestionControl):
             self._held = False
         if self._allowance > self._building:
             return None
-        # Not one by one: what has gathered by then goes in one write.
+        # Wait for half a burst, so that several packets go out in one write.
         self._held = True
         self._resumes_at = now + (burst / 2 - self._allowance) / self._rate
         return self._resumes_at
 
     def update_after_send(self, now: float) -> None:
-        """A packet was built; how long it is gets known when it is sent."""
+        """Reserve a full datagram for a built packet, whose size is known only when sent."""
         self._building += self.datagram
 
     def update_rate(self, congestion_window: int, smoothed_rtt: float) -> None:
-        """The rate is what was measured, not what the window would allow."""
+        """Do nothing: the rate comes from measurements, not from the window."""
 
 
 register_congestion_control(NAME, Bbr)

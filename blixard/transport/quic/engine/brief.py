@@ -1,6 +1,6 @@
-"""aioquic's connection with a short way for what small calls are made of: whole streams at once.
+"""Adds a fast path to aioquic's connection for small calls, whose streams fit into one frame.
 
-aioquic looks at every open stream for each packet, and makes six objects for each frame.
+aioquic scans every open stream for each packet, and creates six objects for each frame.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from aioquic.quic.stream import QuicStream
 from blixard.transport.quic.engine.bulk import BulkConnection
 
 SHORT = 1000
-"""So many bytes of a stream fit into every datagram."""
+"""The number of stream bytes that fit into any datagram."""
 
 _WHOLE_STREAM = 0x0B
-"""A stream frame with a length, from the stream's beginning to its end."""
+"""The type of a STREAM frame with a length, no offset and the FIN bit."""
 
 _FRAME_BYTES = 1 + 8 + 2
 
 
 class BriefConnection(BulkConnection):
-    """As QuicConnection."""
+    """A QuicConnection that sends each short, finished stream as a single frame."""
 
     _in_turn = False
 
@@ -34,11 +34,11 @@ class BriefConnection(BulkConnection):
 
     @property
     def said(self) -> int:
-        """How many short streams were written to their end since the last datagrams."""
+        """The number of short streams that were finished since datagrams were last built."""
         return len(self._said)
 
     def said_to_send(self, now: float) -> list[tuple[bytes, Any]]:
-        """Datagrams with those alone; `datagrams_to_send` has to follow for all else."""
+        """Return datagrams with only the short streams. `datagrams_to_send` must follow."""
         self._in_turn = True
         try:
             return self.datagrams_to_send(now)
@@ -58,14 +58,14 @@ class BriefConnection(BulkConnection):
     def _write_application(
         self, builder: QuicPacketBuilder, network_path: QuicNetworkPath, now: float
     ) -> None:
-        said, self._said = self._said, []
-        if said and self._handshake_confirmed and network_path.is_validated:
-            self._write_said(builder, said, now)
+        short_streams, self._said = self._said, []
+        if short_streams and self._handshake_confirmed and network_path.is_validated:
+            self._write_said(builder, short_streams, now)
         if not self._in_turn:
             super()._write_application(builder, network_path, now)
 
     def _write_said(self, builder: QuicPacketBuilder, said: list[QuicStream], now: float) -> None:
-        """Write what may go now. aioquic finds the rest: it knows these streams as any other."""
+        """Write the short streams that may be sent now. aioquic's normal path sends the rest."""
         space, keys = self._keys()
         pacer = self._loss._pacer
         begun = False
@@ -89,7 +89,7 @@ class BriefConnection(BulkConnection):
             pacer.update_after_send(now)
 
     def _is_whole(self, stream: QuicStream) -> bool:
-        """Whether nothing of it was sent or given up, and all of it may go."""
+        """Return whether the stream is unsent, not reset, and fits the flow control limits."""
         sender = stream.sender
         allowed = min(
             stream.max_stream_data_remote, self._remote_max_data - self._remote_max_data_used

@@ -1,8 +1,8 @@
-"""aioquic's connection with short ways for what bulk is made of: packets full of one stream.
+"""Adds fast paths to aioquic's connection for bulk transfers: packets filled by one stream.
 
-Most of what a packet costs in Python is to find out what it is. Once a handshake is complete nearly
-all come on the same path with the same id, and nearly all that leave carry the next bytes of one
-stream. Whatever is different takes aioquic's own way.
+In Python, most of a packet's cost is classifying it. After the handshake, nearly all packets arrive
+on the same path with the same connection ID, and nearly all outgoing packets carry the next bytes
+of one stream. All other packets take aioquic's normal path.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from aioquic.tls import Epoch
 
 _LONG_HEADER, _RESERVED, _SPIN = 0x80, 0x18, 0x20
 _SHORT_HEADER_BYTES = 3
-"""Of a short header, besides the connection id: flags, and two bytes of the packet's number."""
+"""Bytes of a short header besides the connection ID: flags and a two-byte packet number."""
 
 _STREAM_FRAME, _WITH_OFFSET_AND_LENGTH, _LAST = 0x08, 0x06, 0x01
 _FRAME_BYTES = 1 + 8 + 8 + 2
 _TAG_BYTES = 16
 _LEFT_FOR_OTHERS = 3
-"""Datagrams of the window that are left for acknowledgements, credit and the like."""
+"""Datagrams of the congestion window reserved for ACKs, flow control and similar frames."""
 
 
 class BulkConnection(QuicConnection):
-    """As QuicConnection."""
+    """A QuicConnection with fast paths for short-header packets and full stream packets."""
 
     _one_rtt: tuple[QuicPacketSpace, CryptoPair] | None = None
     _idle_from = 0.0
@@ -104,7 +104,7 @@ class BulkConnection(QuicConnection):
         self, builder: QuicPacketBuilder, network_path: QuicNetworkPath, now: float
     ) -> None:
         if self._handshake_confirmed and network_path.is_validated and not self._probe_pending:
-            busy = [one for one in self._streams_queue if not one.sender.buffer_is_empty]
+            busy = [stream for stream in self._streams_queue if not stream.sender.buffer_is_empty]
             if len(busy) == 1 and not busy[0].is_blocked:
                 self._write_full_packets(builder, busy[0], now)
         super()._write_application(builder, network_path, now)
@@ -112,7 +112,7 @@ class BulkConnection(QuicConnection):
     def _write_full_packets(
         self, builder: QuicPacketBuilder, stream: QuicStream, now: float
     ) -> None:
-        """Fill as many datagrams with a stream's next bytes as may go now."""
+        """Fill as many datagrams with a stream's next bytes as may be sent now."""
         _, keys = self._keys()
         sender, pacer, size = stream.sender, self._loss._pacer, self._max_datagram_size
         assert stream.stream_id is not None
@@ -122,7 +122,7 @@ class BulkConnection(QuicConnection):
         capacity = size - header_bytes - _FRAME_BYTES - _TAG_BYTES
         room = builder.max_flight_bytes - _LEFT_FOR_OTHERS * size
         while room >= size:
-            # Short of a whole packet, let aioquic see what else there is to say.
+            # Leave less than a full packet to aioquic, which can add other frames.
             allowed = min(
                 sender.highest_offset + self._remote_max_data - self._remote_max_data_used,
                 stream.max_stream_data_remote,

@@ -1,7 +1,8 @@
-"""aioquic's connection, and what it has no public way for.
+"""Extends aioquic's connection with the features for which aioquic has no public API.
 
-Nothing but this module, `frugal`, `brief` and `bulk` touches its insides; aioquic is held to one
-minor version for their sake.
+Only this module and its base classes (`blixard.transport.quic.engine.frugal`,
+`blixard.transport.quic.engine.brief` and `blixard.transport.quic.engine.bulk`) use aioquic's
+internals. aioquic is pinned to one minor version for that reason.
 """
 
 from __future__ import annotations
@@ -30,26 +31,26 @@ from blixard.transport.quic.engine.frugal import FrugalConnection
 from blixard.transport.quic.engine.path_mtu import PathMtu
 from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetTokens
 
-# It warns of whatever a stranger sends. What concerns people is logged by `refusals`.
+# aioquic warns about any invalid packet from anyone. `blixard.transport.quic.engine.refusals` logs
+# the relevant cases.
 logging.getLogger("quic").setLevel(logging.CRITICAL)
 
 _UNANSWERED = 2
-"""After how many probes without an answer, or losses of long datagrams alone, their length is in
-doubt."""
+"""Threshold of unanswered probes, or of losses of only long datagrams, for resetting the MTU."""
 
 _STEPS = 4
-"""Credit is told to the peer once a quarter of a window has gathered: not with each packet."""
+"""Flow control credit is sent once a quarter of a window has accumulated, not per packet."""
 
 
 class Core(FrugalConnection):
-    """One connection, without IO.
+    """One QUIC connection, without I/O.
 
-    It asks clients for a certificate, and lets the peer send as much as the application has
-    dealt with; aioquic itself does neither. The certificate is not checked here.
+    Unlike aioquic, this class requests a client certificate, and grants flow control credit only
+    for data that the application has consumed. The certificate is not verified here.
 
-    :param streams: how many streams the peer may have open at a time.
-    :param datagram_bytes: the longest datagram to try.
-    :param tokens: a server's.
+    :param streams: the maximum number of concurrent streams that the peer may open.
+    :param datagram_bytes: the largest datagram size to probe.
+    :param tokens: the source of stateless reset tokens, on a server.
     """
 
     packets_a_key = 2**22
@@ -89,7 +90,7 @@ class Core(FrugalConnection):
             first.stateless_reset_token = tokens.token(first.cid)
         self._control = self._loss._cc
         if isinstance(self._control, Bbr):
-            self._loss._pacer = self._control  # type: ignore[assignment] # has all that is called
+            self._loss._pacer = self._control  # type: ignore[assignment]Bbr is a valid pacer
 
     def datagrams_to_send(self, now: float) -> list[tuple[bytes, Any]]:
         """As QuicConnection."""
@@ -110,13 +111,13 @@ class Core(FrugalConnection):
         return datagrams
 
     def is_reset(self, datagram: bytes) -> bool:
-        """Whether the peer says with it that it knows nothing of this connection."""
+        """Return whether the datagram is a stateless reset for this connection."""
         token = self._peer_cid.stateless_reset_token
         return bool(token) and hmac.compare_digest(datagram[-TOKEN_BYTES:], token)
 
     @property
     def first_destination(self) -> bytes:
-        """The id that the client's first packets are for, until it learns ours."""
+        """The connection ID that the client uses until it learns the server's ID."""
         return self._retry_source_connection_id or self._original_destination_connection_id
 
     @property
@@ -126,31 +127,31 @@ class Core(FrugalConnection):
 
     @property
     def certificate(self) -> x509.Certificate | None:
-        """What the peer has shown, with the key for it; None where it has shown none."""
+        """The certificate whose key the peer has proved to hold, or None if it sent none."""
         return next(iter(self.tls.peer_certificates), None)
 
     @property
     def end(self) -> ConnectionTerminated | None:
-        """Why the connection ends; aioquic's own event comes only after the last packets."""
+        """Why the connection is closing. aioquic's event comes only after the last packets."""
         return self._close_event
 
     @property
     def ended_by_peer(self) -> bool:
-        """Whether it was the peer that closed it."""
+        """Whether the peer closed the connection."""
         return self._state is QuicConnectionState.DRAINING
 
     @property
     def alpn(self) -> str:
-        """What both sides chose; empty before that."""
+        """The negotiated ALPN protocol, or '' before negotiation."""
         return self.tls.alpn_negotiated or ""
 
     @property
     def quiet(self) -> bool:
-        """Whether the peer has all that was written to any stream."""
+        """Whether the peer has acknowledged all data on all streams."""
         return all(stream.sender.is_finished for stream in self._streams.values())
 
     def abandon(self, stream_id: int, code: int) -> None:
-        """Give both directions of a stream up."""
+        """Abort both directions of a stream."""
         stream = self._streams.get(stream_id)
         if stream is not None:
             self.reset_stream(stream_id, code)
@@ -158,12 +159,12 @@ class Core(FrugalConnection):
                 self.stop_stream(stream_id, code)
 
     def unconfirmed(self, stream_id: int) -> int:
-        """How many bytes written to a stream the peer does not have yet, as far as is known."""
+        """Return how many bytes written to a stream are not acknowledged yet."""
         stream = self._streams.get(stream_id)
         return len(stream.sender._buffer) if stream is not None else 0
 
     def credit(self, stream_id: int, count: int) -> bool:
-        """Let the peer send as many bytes more. Whether that is worth a packet."""
+        """Grant the peer `count` more bytes. Return whether an update should be sent now."""
         total = self._local_max_data
         total.value += count
         due = total.value - total.sent >= self._credits[0][1]
@@ -180,12 +181,12 @@ class Core(FrugalConnection):
     def _replenish_connection_ids(self) -> None:
         super()._replenish_connection_ids()
         if self._tokens is not None:
-            for one in self._host_cids:
-                if not one.was_sent:
-                    one.stateless_reset_token = self._tokens.token(one.cid)
+            for connection_id in self._host_cids:
+                if not connection_id.was_sent:
+                    connection_id.stateless_reset_token = self._tokens.token(connection_id.cid)
 
     def _probe_path(self, size: int, now: float) -> list[tuple[bytes, Any]]:
-        """A datagram of that length that says nothing but wants an answer."""
+        """Build an MTU probe: a PING frame padded to `size` bytes."""
         builder = QuicPacketBuilder(
             host_cid=self.host_cid,
             is_client=self._is_client,
@@ -212,7 +213,7 @@ class Core(FrugalConnection):
         self._use_size()
 
     def _judge_size(self) -> None:
-        """Go back to short datagrams where long ones do not arrive, whether or not others do."""
+        """Fall back to the minimum datagram size if long datagrams do not arrive."""
         control = self._control
         lost = control.long_lost if isinstance(control, Bbr) else 0
         if self._loss._pto_count >= _UNANSWERED or lost > _UNANSWERED:
@@ -228,7 +229,7 @@ class Core(FrugalConnection):
     def _stream_due(self, stream: QuicStream) -> bool:
         return stream.max_stream_data_local - stream.max_stream_data_local_sent >= self._stream_step
 
-    # aioquic doubles both limits as bytes arrive, whether or not anybody reads them.
+    # Overridden because aioquic doubles both limits as data arrives, even if nobody reads it.
 
     def _write_connection_limits(self, builder: QuicPacketBuilder, space: QuicPacketSpace) -> None:
         for limit, step in self._credits:

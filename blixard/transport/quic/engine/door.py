@@ -1,4 +1,4 @@
-"""Those who connect to this node: let in, or refused and counted."""
+"""Accepts incoming QUIC connections, and counts the refused ones."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from blixard.transport.quic.ports import Accept, Reader, Stream
 
 
 class Door:
-    """Begins connections for clients of a listening port.
+    """Creates connections for the clients of a listening port.
 
-    :param identity: gives the certificate to show now, and the CA to ask for.
+    :param identity: returns the current certificate and the CA for client certificates.
     """
 
     def __init__(
@@ -53,9 +53,9 @@ class Door:
         self.open = True
 
     def stranger(self, datagram: bytes, address: Address) -> Link | None:
-        """The connection that a datagram begins, if it may."""
+        """Handle a datagram of no known connection. Return the new connection, if any."""
         if datagram and not datagram[0] & LONG_HEADER:
-            # Of a connection that this node has forgotten, most likely by a restart.
+            # The datagram belongs to a forgotten connection, most likely from before a restart.
             if reset := self._identity().tokens.answer(datagram, destination(datagram)):
                 self.way.send([(reset, address)])
             return None
@@ -120,7 +120,7 @@ class Door:
         return self._accept(link)
 
     def _ended(self, link: Link) -> None:
-        """Count it where nobody was let in and it was our doing; `accept` counts its own."""
+        """Count a handshake that this node failed. `accept` counts its own refusals."""
         end = link.end
         if link.established or link.ended_by_peer or end is None or end.frame_type is None:
             return

@@ -1,4 +1,4 @@
-"""Why a connection ends: from codes on the wire to errors and words, and back."""
+"""Converts between QUIC close codes and BlixardErrors or messages."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ _CERTIFICATES = frozenset(
 )
 _NO_VERSION = "Could not find a common protocol version"
 
-# An application's own codes: those of a refusal begin here, in the order of Code.
+# Application close codes for refusals start here, in the order of Code.
 _REFUSED = 0x100
 _CODES = tuple(Code)
 
 
 def refusal(error: BlixardError) -> int:
-    """The code with which a connection is closed that `accept` refuses."""
+    """Return the close code for a connection that `accept` refuses with `error`."""
     return _REFUSED + _CODES.index(error.code)
 
 
 def words(end: ConnectionTerminated) -> str:
-    """Why it ended, for people."""
+    """Return a readable reason for the end of a connection."""
     if end.reason_phrase:
         return end.reason_phrase
     if end.error_code in _CERTIFICATES:
@@ -48,7 +48,7 @@ def words(end: ConnectionTerminated) -> str:
 
 
 def not_connected(end: ConnectionTerminated, where: str) -> BlixardError:
-    """What `connect` raises where the handshake ended so."""
+    """Return the error that `connect` raises for a failed handshake."""
     message = f"{where}: {words(end)}"
     if end.frame_type is None:
         place = end.error_code - _REFUSED

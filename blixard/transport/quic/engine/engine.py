@@ -1,4 +1,4 @@
-"""Implements ports.Engine over aioquic."""
+"""Implements `blixard.transport.quic.ports.Engine` with aioquic."""
 
 from __future__ import annotations
 
@@ -23,10 +23,11 @@ from blixard.transport.quic.ports import Accept, Connection, PeerAddress
 
 
 class QuicEngine:
-    """Connections between nodes that have a certificate of the same cluster's CA.
+    """Makes and accepts connections between holders of certificates from one cluster CA.
 
-    :param credentials: this node's; see `present`.
-    :param on_refusal: told of each peer that is refused, by one of refusals.REASONS.
+    :param credentials: this node's credentials; see `present`.
+    :param on_refusal: called for each refused peer, with one of
+        `blixard.transport.quic.engine.refusals.REASONS`.
     """
 
     def __init__(
@@ -44,7 +45,7 @@ class QuicEngine:
         self._closed = False
 
     def present(self, credentials: NodeCredentials) -> None:
-        """Show this certificate on connections from now on. Those that are open stay."""
+        """Present this certificate on future connections. Open connections continue."""
         self._identity = Identity(credentials)
 
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
@@ -123,18 +124,18 @@ class QuicEngine:
         self._ports.clear()
 
     def _port(self, family: int) -> Port:
-        """A port that reaches addresses of this family: the listening one if it can."""
+        """Return a port for outgoing connections of this family, reusing a wildcard listener."""
         for port in self._ports:
             if port.family == family and ipaddress.ip_address(port.address[0]).is_unspecified:
                 return port
-        anywhere = ("::", 0) if family == socket.AF_INET6 else ("0.0.0.0", 0)  # noqa: S104 - no listener: it knows no strangers
+        anywhere = ("::", 0) if family == socket.AF_INET6 else ("0.0.0.0", 0)  # noqa: S104 - client port: accepts no connections
         port = Port(_bound(family, anywhere))
         self._ports.append(port)
         return port
 
 
 async def _resolve(address: PeerAddress) -> list[tuple[int, Address]]:
-    """Each address that the host has, by family."""
+    """Return all addresses of a host, each with its address family."""
     try:
         found = await asyncio.get_running_loop().getaddrinfo(
             address.host, address.port, type=socket.SOCK_DGRAM
@@ -150,7 +151,7 @@ def _bound(family: int, address: Address) -> socket.socket:
     bound = socket.socket(family, socket.SOCK_DGRAM)
     try:
         if family == socket.AF_INET6:
-            # "::" is every address, those of IPv4 too.
+            # Make "::" include IPv4.
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         bound.bind(address)
     except OSError:

@@ -1,7 +1,7 @@
-"""aioquic's connection with fewer datagrams a call, and less work for each.
+"""Delays and piggybacks ACKs, so that a call needs fewer datagrams and less work.
 
-aioquic confirms what has come after a millisecond, in a datagram of its own, also where an answer
-is about to go the same way.
+aioquic acknowledges a packet after one millisecond in a separate datagram, even if a response is
+about to be sent.
 """
 
 from __future__ import annotations
@@ -17,14 +17,15 @@ from aioquic.tls import Epoch
 from blixard.transport.quic.engine.brief import BriefConnection
 
 ALONE_SECONDS = 0.02
-"""How long one packet alone waits for its acknowledgement; peers reckon with 25 ms (RFC 9000,
-section 18.2). With a second one there is no waiting, as section 13.2.2 has it."""
+"""The ACK delay for a single packet. Peers allow for 25 ms (RFC 9000, section 18.2). A second
+packet ends the delay, as section 13.2.2 recommends.
+"""
 
 _LEAST_ROOM = 32
 
 
 class FrugalConnection(BriefConnection):
-    """As QuicConnection."""
+    """A QuicConnection that sends ACKs together with stream data where possible."""
 
     _speaks = False
 
@@ -60,8 +61,8 @@ class FrugalConnection(BriefConnection):
         stream: QuicStream,
         max_offset: int,
     ) -> int:
-        # All streams are asked for each packet, also once it is full. What congestion leaves to be
-        # sent is another matter: probes have to carry data.
+        # aioquic polls all streams for each packet, even a full one. Check only the buffer space,
+        # not the congestion window, because loss probes must be able to carry data.
         if builder.remaining_buffer_space < _LEAST_ROOM:
             return 0
         return super()._write_stream_frame(builder, space, stream, max_offset)

@@ -1,4 +1,4 @@
-"""Who this node shows itself as, and whose certificates it takes."""
+"""Builds the TLS configuration of QUIC connections, and verifies client certificates."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ class Identity:
         self._trusted = Store(x509.load_pem_x509_certificates(credentials.ca_cert_pem))
 
     def accepts(self, client: x509.Certificate) -> str:
-        """Why a client's certificate is refused; empty where the cluster's CA vouches for it now.
+        """Return why a client certificate is refused, or '' if it is valid under the cluster CA.
 
-        aioquic checks a server's certificate, and never a client's.
+        aioquic verifies server certificates, but not client certificates.
         """
         now = datetime.now(UTC)
         verifier = PolicyBuilder().store(self._trusted).time(now).build_client_verifier()
-        if now >= client.not_valid_after_utc:  # the verifier reckons in whole seconds
+        if now >= client.not_valid_after_utc:  # the verifier has a resolution of one second
             return f"its certificate has expired ({client.not_valid_after_utc:%Y-%m-%d %H:%M}Z)"
         try:
             verifier.verify(client, [])
@@ -42,14 +42,14 @@ class Identity:
         return ""
 
     def client(self, settings: Settings, *, alpn: str, server_name: str) -> QuicConfiguration:
-        """How to connect to the peer of that name."""
+        """Return the configuration for connecting to `server_name`."""
         configuration = self._configuration(settings, [alpn], is_client=True)
         configuration.server_name = server_name
         configuration.cadata = self._ca_pem
         return configuration
 
     def server(self, settings: Settings, *, alpns: Sequence[str]) -> QuicConfiguration:
-        """How to answer those who connect."""
+        """Return the configuration for incoming connections."""
         return self._configuration(settings, list(alpns), is_client=False)
 
     def _configuration(

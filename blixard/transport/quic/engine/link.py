@@ -1,7 +1,7 @@
-"""A connection: what arrives goes to the readers of its streams, what they write goes out.
+"""Drives one QUIC connection: delivers received data to stream readers and sends their output.
 
-All that a burst brings is handled before anything is sent, so that answers share datagrams. Where
-there are many, the first go before the last are made.
+A received burst is processed completely before anything is sent, so that responses share datagrams.
+If there are many responses, the first are sent before the last are produced.
 """
 
 from __future__ import annotations
@@ -29,25 +29,24 @@ _CATCH_UP_SECONDS = 0.05
 
 
 class Way(Protocol):
-    """What a connection needs of the port that it goes through."""
+    """The interface that a connection needs from its UDP port."""
 
     def send(self, datagrams: list[tuple[bytes, Address]]) -> None:
-        """Send these."""
+        """Send datagrams."""
         ...
 
     def route(self, connection_id: bytes, link: Link | None) -> None:
-        """Datagrams with this id are for the link, or for nobody any more."""
+        """Route datagrams with this connection ID to `link`. None removes the route."""
         ...
 
 
 class Link:
-    """Implements ports.Connection. Nobody is shown it before the peer has proved who it is.
+    """Implements `blixard.transport.quic.ports.Connection`. Exposed only once authenticated.
 
-    :param greet: told of the connection once it is established; returns who is told of the
-        peer's streams; None: they are reset. A BlixardError closes the connection with its
-        message.
-    :param ended: told when it is of no more use; `end` says why.
-    :param known: told once, when it is established, or nothing is kept of it any more.
+    :param greet: called when the connection is established. Returns the callback for the peer's
+        streams, or None to reset them. A BlixardError closes the connection with its message.
+    :param ended: called when the connection becomes unusable. `end` has the reason.
+    :param known: called once, when the connection is established or its state is discarded.
     """
 
     certificate: x509.Certificate
@@ -86,7 +85,7 @@ class Link:
         self._ids = {core.host_cid} if client else {core.host_cid, core.first_destination}
         self._over = asyncio.Event()
         self.settled: asyncio.Future[None] = self._loop.create_future()
-        """Done once the peer is known, or with why there is no connection."""
+        """Done when the connection is established or has failed; see `end`."""
         self.end: ConnectionTerminated | None = None
         for connection_id in self._ids:
             way.route(connection_id, self)
@@ -94,16 +93,16 @@ class Link:
 
     @property
     def address(self) -> PeerAddress:
-        """Where the peer is now: it may move."""
+        """The peer's current address, which can change."""
         host, port, *_ = self._core.get_peer_address() or ("", 0)
         return PeerAddress(host, port)
 
     @property
     def established(self) -> bool:
-        """Whether the peer has proved who it is, and was let in."""
+        """Whether the peer was authenticated and admitted."""
         return self._established
 
-    # What users do.
+    # The Connection interface.
 
     def open(self, reader: Reader) -> Stream:
         """As ports.Connection."""
@@ -126,35 +125,37 @@ class Link:
 
     @property
     def ended_by_peer(self) -> bool:
-        """Whether it was the peer that closed it."""
+        """Whether the peer closed the connection."""
         return self._core.ended_by_peer
 
     def refuse(self, code: int, reason: str) -> None:
-        """Close it because of who the peer is."""
+        """Close the connection with a TLS error, because of the peer's identity."""
         self._core.close(error_code=code, frame_type=0x06, reason_phrase=reason)
 
     async def drain(self) -> None:
-        """Take no more streams, and wait until all is done and confirmed."""
+        """Accept no more streams, and wait until all streams are finished and acknowledged."""
         await self._streams.drain()
 
     def abandon(self) -> None:
-        """Nobody drives it any more."""
+        """Stop the connection's timers."""
         self.vigil.stop()
         if self._timer is not None:
             self._timer.cancel()
 
-    # What its port does.
+    # Calls from the port.
 
     def receive(self, datagram: bytes, address: Address, now: float) -> None:
-        """Take a datagram; `heard` follows after the last one."""
+        """Process a datagram. The port calls `heard` after the last datagram of a burst."""
         self.vigil.heard_at = now
         self._core.receive_datagram(datagram, address, now)
 
     def heard(self) -> None:
-        """Tell what has come. Who waits for it gets a turn before anything is sent: answers and
-        acknowledgements then share a datagram."""
+        """Deliver the received data, and defer sending until the readers have run.
+
+        Responses and ACKs can then share a datagram.
+        """
         if self._farewell:
-            self._way.send(self._farewell)  # it was lost, or the peer would not go on
+            self._way.send(self._farewell)  # resend the close, which the peer evidently missed
             return
         due, self._due = self._due, True
         self._tell()
@@ -162,14 +163,14 @@ class Link:
             self._loop.call_soon(self.settle)
 
     def reset_by(self, datagram: bytes) -> bool:
-        """End at once where the peer says with a datagram that it knows nothing of us."""
+        """Close the connection and return True if the datagram is its stateless reset."""
         if not self._core.is_reset(datagram):
             return False
         self.close(reason="the peer has restarted")
         return True
 
     def goes_to(self, address: Address) -> bool:
-        """Whether the peer is there."""
+        """Return whether the peer has this address."""
         return bool(self._core.get_peer_address() == address)
 
     def _ping(self) -> None:
@@ -183,14 +184,14 @@ class Link:
         self.settle()
 
     def settle(self) -> None:
-        """Tell what has come, and send what is to be sent."""
-        self._due = True  # what readers write now goes out below
+        """Deliver the received data and send the pending datagrams."""
+        self._due = True  # data that readers write now is sent below
         self._tell()
         self._streams.tell_writable()
         self._due = False
         self._streams.look_whether_quiet()
         datagrams = self._core.datagrams_to_send(self._loop.time())
-        self._tell()  # it may have issued connection ids
+        self._tell()  # sending may have issued connection IDs
         if datagrams:
             self._way.send(datagrams)
             if self.end is not None:
@@ -198,7 +199,7 @@ class Link:
         self._arm()
 
     def _send_said(self) -> None:
-        """Do not let the peer wait for the end of this turn, when `settle` sends the rest."""
+        """Send finished short streams now. `settle` sends the rest later."""
         if self._core.end is None:
             self._way.send(self._core.said_to_send(self._loop.time()))
 
@@ -207,7 +208,7 @@ class Link:
             self._due = True
             self._loop.call_soon(self.settle)
 
-    # Time.
+    # Timers.
 
     def _arm(self) -> None:
         at = self._core.get_timer()
@@ -216,11 +217,11 @@ class Link:
         if self.end is None:
             at = min(at, self.vigil.ping_at)
         if self._timer is not None:
-            # One that comes early costs less than a new one for each burst.
+            # A timer that fires early is cheaper than a new timer for each burst.
             if self._timer_at <= at:
                 return
             self._timer.cancel()
-        # Kept, since uvloop's handles do not always say it.
+        # Stored separately, because uvloop's handles do not always report their time.
         self._timer_at = at
         self._timer = self._loop.call_at(at, self._tick)
 
@@ -228,7 +229,7 @@ class Link:
         now = self._loop.time()
         self._timer = None
         if now - self._timer_at > _STALL_SECONDS:
-            # This process stood still. What has come meanwhile is read first.
+            # The process was stalled. Read the queued datagrams before handling timeouts.
             self._timer_at = now + _CATCH_UP_SECONDS
             self._timer = self._loop.call_at(self._timer_at, self._tick)
             return
@@ -239,10 +240,10 @@ class Link:
             self.vigil.look(now)
         self.settle()
 
-    # What has happened.
+    # Events.
 
     def _tell(self) -> None:
-        """Hand over what has come."""
+        """Dispatch the connection's pending events."""
         news = take(self._core)
         for connection_id in news.issued:
             self._ids.add(connection_id)
@@ -272,7 +273,7 @@ class Link:
                 self._core.close(error_code=endings.refusal(error), reason_phrase=error.message)
             return
         if self.end is not None:
-            return  # whoever was told has closed it
+            return  # the callback has closed the connection
         self._established = True
         self._known()
         self.vigil.trust(certificate)
@@ -280,7 +281,7 @@ class Link:
             self.settled.set_result(None)
 
     def _finish(self) -> None:
-        """Tell it once a connection is of no more use, though its last packets may be under way."""
+        """Report the connection's end once, without waiting for its last packets."""
         if self.end is not None or self._core.end is None:
             return
         self.end = self._core.end

@@ -1,4 +1,4 @@
-"""What has happened on a connection since one last looked, sorted by who has to know."""
+"""Collects a connection's pending events, grouped by kind."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from blixard.transport.quic.engine.core import Core
 
 @dataclass(slots=True)
 class News:
-    """All of one burst.
+    """The events of one burst.
 
-    :param arrived: bytes by stream, in order.
-    :param ended: streams of which the peer sends no more than that.
-    :param broken: streams that the peer has given up, with its code.
-    :param issued: new ids of this connection.
-    :param retired: ids that are not its any more.
-    :param gone: the last packets are through.
+    :param arrived: the received data by stream, in order.
+    :param ended: streams that the peer has finished.
+    :param broken: streams that the peer has aborted, with the error code.
+    :param issued: new connection IDs.
+    :param retired: retired connection IDs.
+    :param gone: the connection has terminated completely.
     """
 
     arrived: dict[int, list[bytes]] = field(default_factory=dict)
@@ -30,7 +30,7 @@ class News:
 
 
 def take(core: Core) -> News:
-    """The news, which is then no news any more."""
+    """Remove and return the connection's pending events."""
     news = News()
     while (event := core.next_event()) is not None:
         if isinstance(event, events.StreamDataReceived):

@@ -1,6 +1,7 @@
-"""How long datagrams may be on a path (RFC 8899): longer ones are tried, and used if they arrive.
+"""Path MTU discovery (RFC 8899): probes larger datagram sizes and uses those that arrive.
 
-Each costs about the same whatever its length, so jumbo frames make bulk four times cheaper.
+The cost of a datagram hardly depends on its size, so jumbo frames make bulk transfers four times
+cheaper.
 """
 
 from __future__ import annotations
@@ -8,15 +9,15 @@ from __future__ import annotations
 from aioquic.quic.configuration import SMALLEST_MAX_DATAGRAM_SIZE
 
 SIZES = (1452, 8952, 16300)
-"""Ethernet with IPv6, jumbo frames, and what a host's own loopback carries best."""
+"""The sizes to probe: Ethernet with IPv6, jumbo frames, and the best size for loopback."""
 
 _TRIES = 3
 
 
 class PathMtu:
-    """Which length is in use, and which is to be tried.
+    """The current datagram size and the next size to probe.
 
-    :param largest: never more than this.
+    :param largest: the upper limit.
     """
 
     def __init__(self, largest: int) -> None:
@@ -27,14 +28,14 @@ class PathMtu:
         self._under_way = False
 
     def to_try(self) -> int:
-        """A length to try now; 0: none. The answer comes by `tried`."""
+        """Return a size to probe now, or 0. Report the result with `tried`."""
         if self._under_way or self._next == len(self._sizes) or self._tries == _TRIES:
             return 0
         self._under_way = True
         return self._sizes[self._next]
 
     def tried(self, size: int, *, arrived: bool) -> None:
-        """A datagram of that length arrived, or did not."""
+        """Record the result of a probe."""
         self._under_way = False
         if arrived:
             self.size = size
@@ -44,6 +45,6 @@ class PathMtu:
             self._tries += 1
 
     def doubt(self) -> None:
-        """Nothing arrives any more: perhaps the path has changed. Begin again."""
+        """Restart from the minimum size, because losses suggest that the path has changed."""
         self.size = SMALLEST_MAX_DATAGRAM_SIZE
         self._next = self._tries = 0

@@ -1,4 +1,4 @@
-"""A UDP port and the connections that go through it, told apart by their ids."""
+"""Routes the datagrams of one UDP port to connections by connection ID."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from blixard.transport.quic.engine.link import Link
 from blixard.transport.quic.engine.udp import Address, UdpSocket
 
 ID_BYTES = 8
-"""How long our connection ids are; a short packet does not say it."""
+"""The length of this node's connection IDs. A short header does not include the length."""
 
 LONG_HEADER = 0x80
 
 
 class Port:
-    """Hands datagrams to their connections.
+    """Delivers datagrams to their connections.
 
-    :param stranger: told of a datagram for no connection that is known here; returns the one that
-        begins with it, if any.
+    :param stranger: called for a datagram of no known connection. Returns the connection that the
+        datagram starts, if any.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class Port:
 
     @property
     def links(self) -> Sequence[Link]:
-        """All connections, also those that are about to end."""
+        """All connections, including those that are closing."""
         return tuple(dict.fromkeys(self._routes.values()))
 
     def route(self, connection_id: bytes, link: Link | None) -> None:
@@ -54,7 +54,7 @@ class Port:
                 self._ours.add(link)
 
     def close(self) -> None:
-        """Close the socket. Connections are closed before that."""
+        """Close the socket. The connections must be closed first."""
         self._socket.close()
 
     def _received(self, burst: Sequence[bytes], address: Address) -> None:
@@ -70,7 +70,7 @@ class Port:
                 self._touched[link] = None
 
     def _is_reset(self, datagram: bytes) -> bool:
-        """Whether a peer says that it has forgotten one of our connections."""
+        """Return whether the datagram is a stateless reset, and close its connection if so."""
         if not datagram or datagram[0] & LONG_HEADER:
             return False
         return any(link.reset_by(datagram) for link in self._connected())
@@ -81,7 +81,7 @@ class Port:
                 link.vigil.doubt()
 
     def _connected(self) -> tuple[Link, ...]:
-        """The connections that this side has made."""
+        """Return the open outgoing connections."""
         self._ours = {link for link in self._ours if link.end is None}
         return tuple(self._ours)
 
@@ -92,7 +92,7 @@ class Port:
 
 
 def destination(datagram: bytes) -> bytes:
-    """The id of the connection that a datagram is for (RFC 8999); no id where it is none."""
+    """Return a datagram's destination connection ID (RFC 8999), or b'' if it has none."""
     if datagram and datagram[0] & LONG_HEADER:
         return datagram[6 : 6 + datagram[5]] if len(datagram) > 6 else b""
     return datagram[1 : 1 + ID_BYTES]

@@ -1,4 +1,4 @@
-"""Who is turned away, counted by reason and logged, each kind once a minute."""
+"""Counts refused QUIC peers by reason, and logs each reason at most once a minute."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ _log = structlog.get_logger(__name__)
 
 
 class Refusals:
-    """Told of each peer that is refused.
+    """Records refused peers.
 
-    :param count: called for each, with one of REASONS.
+    :param count: called for each refusal, with one of REASONS.
     """
 
     def __init__(self, count: Callable[[str], None]) -> None:
@@ -38,7 +38,7 @@ class Refusals:
         self._logged: dict[str, float] = {}
 
     def add(self, reason: str, host: str, why: str = "") -> None:
-        """A peer was refused."""
+        """Record that a peer was refused."""
         self._count(reason)
         now = asyncio.get_running_loop().time()
         if now >= self._logged.get(reason, now):

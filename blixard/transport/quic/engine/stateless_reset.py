@@ -1,7 +1,7 @@
-"""How a node that has restarted says so to peers who go on with a connection of before.
+"""Stateless reset (RFC 9000, 10.3): ends a peer's connections from before this node restarted.
 
-It knows nothing of that connection but its id, and answers with a token that only this node can
-make from it and that the peer was given while both knew each other (RFC 9000, 10.3).
+The restarted node knows only the connection ID. It responds with a token that only this node can
+derive from the ID, and that the peer received while the connection was alive.
 """
 
 from __future__ import annotations
@@ -15,26 +15,27 @@ _SHORTEST = 21
 
 
 class ResetTokens:
-    """Makes tokens from a secret that outlives the process.
+    """Derives reset tokens from a secret that survives restarts.
 
-    :param secret: the node's private key; tokens tell nothing of it.
+    :param secret: the node's private key. Tokens reveal nothing about the key.
     """
 
     def __init__(self, secret: bytes) -> None:
         self._key = hmac.digest(secret, b"blixard quic stateless reset", hashlib.sha256)
 
     def token(self, connection_id: bytes) -> bytes:
-        """The token of one connection id."""
+        """Return the token for a connection ID."""
         return hmac.digest(self._key, connection_id, hashlib.sha256)[:TOKEN_BYTES]
 
     def answer(self, datagram: bytes, connection_id: bytes) -> bytes:
-        """The answer to a datagram of an unknown connection; empty where it is too short for one.
+        """Return the reset for a datagram of an unknown connection, or b'' if it is too short.
 
-        Always shorter than what it answers, or two nodes could go on for ever.
+        A reset is always shorter than its trigger, so that two nodes cannot reset each other
+        forever.
         """
         length = min(len(datagram) - 1, 2 * _SHORTEST)
         if length < _SHORTEST:
             return b""
         noise = bytearray(os.urandom(length - TOKEN_BYTES))
-        noise[0] = 0x40 | noise[0] & 0x3F  # looks like any short packet
+        noise[0] = 0x40 | noise[0] & 0x3F  # indistinguishable from a short-header packet
         return bytes(noise) + self.token(connection_id)

@@ -1,4 +1,4 @@
-"""One stream of a connection."""
+"""One stream of a QUIC connection."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from blixard.transport.quic.ports import Reader
 
 
 class Streams(Protocol):
-    """What a stream asks of its connection."""
+    """The interface that a stream needs from its connection."""
 
     def write(self, stream: CoreStream, data: bytes, end: bool) -> bool:
-        """Send; whether the stream takes more."""
+        """Send data, and return whether the stream accepts more."""
         ...
 
     def credit(self, number: int, count: int) -> None:
-        """The application has dealt with bytes."""
+        """Grant flow control credit for bytes that the application has consumed."""
         ...
 
     def give_up(self, stream: CoreStream, code: int) -> None:
@@ -24,7 +24,7 @@ class Streams(Protocol):
 
 
 class CoreStream:
-    """Implements ports.Stream."""
+    """Implements `blixard.transport.quic.ports.Stream`."""
 
     reader: Reader
 
@@ -34,11 +34,11 @@ class CoreStream:
         self.heard_end = False
         self.said_end = False
         self.over = False
-        """Given up, by whomever."""
+        """Whether either side has aborted the stream."""
         self.stopped = False
-        """The peer takes no more, which the reader is about to be told."""
+        """Whether the peer has aborted the stream. Set just before the reader is notified."""
         self.owed = 0
-        """Bytes received that are not consumed."""
+        """Bytes received but not yet consumed."""
 
     def write(self, data: bytes, *, end: bool = False) -> bool:
         """As ports.Stream."""
@@ -50,7 +50,7 @@ class CoreStream:
 
     def consumed(self, count: int) -> None:
         """As ports.Stream."""
-        # What was owed when the stream was given up is settled.
+        # Aborting a stream has already credited its outstanding bytes.
         count = min(count, self.owed)
         if count:
             self.owed -= count

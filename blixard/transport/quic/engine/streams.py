@@ -1,4 +1,4 @@
-"""The streams of one connection: who is told what, and what each still owes."""
+"""Manages the streams of one connection: event delivery, flow control and backpressure."""
 
 from __future__ import annotations
 
@@ -12,22 +12,23 @@ from blixard.transport.quic.engine.stream import CoreStream
 from blixard.transport.quic.ports import Reader, Stream
 
 LAST_BYTES = KIB * 64
-"""Who has written the last of a stream is told when the peer has all but half of this."""
+"""After a stream's last write, the writer is notified when half of this is left unacknowledged."""
 
 AT_ONCE = 32
-"""So many short streams go out together, though others may follow in the same turn of the event
-loop: the peer works on them meanwhile."""
+"""Short streams are sent in batches of this size without waiting for the end of the event loop
+iteration, so that the peer can start working on them.
+"""
 
 REFUSED = 0x1
-"""The code with which streams are reset that nobody has looked at: they can be tried elsewhere."""
+"""The reset code for streams that were never processed, which are safe to retry elsewhere."""
 
 
 class Streams:
-    """All of them.
+    """All streams of one connection.
 
-    :param write_buffer: how many bytes a stream holds before its writer is told to wait.
-    :param wake: there is something to send.
-    :param send: send short streams now.
+    :param write_buffer: how many bytes a stream holds before its writer must wait.
+    :param wake: called when there is something to send.
+    :param send: sends the finished short streams immediately.
     """
 
     def __init__(
@@ -49,31 +50,31 @@ class Streams:
         self._draining = False
         self._quiet = asyncio.Event()
         self.accept: Callable[[Stream], Reader] | None = None
-        """Told of the peer's streams; None: they are reset."""
+        """Called for each stream that the peer opens. If None, such streams are reset."""
 
     def open(self, reader: Reader) -> Stream:
-        """A new stream of ours."""
+        """Open a stream."""
         stream = CoreStream(self, self._core.get_next_available_stream_id())
         stream.reader = reader
         self._open[stream.number] = stream
-        self._core.send_stream_data(stream.number, b"")  # nothing is sent; it takes the number
+        self._core.send_stream_data(stream.number, b"")  # sends nothing; reserves the stream ID
         return stream
 
     @property
     def draining(self) -> bool:
-        """Whether no more are taken."""
+        """Whether new streams are refused."""
         return self._draining
 
     async def drain(self) -> None:
-        """Take no more, and wait until all is done and confirmed."""
+        """Refuse new streams, and wait until all streams are finished and acknowledged."""
         self._draining = True
         self.look_whether_quiet()
         await self._quiet.wait()
 
-    # What a stream does.
+    # Calls from a stream.
 
     def write(self, stream: CoreStream, data: bytes, end: bool) -> bool:
-        """Send; whether the stream takes more."""
+        """Send data, and return whether the stream accepts more."""
         self._core.send_stream_data(stream.number, data, end)
         self._wake()
         if end:
@@ -86,7 +87,7 @@ class Streams:
         return False
 
     def credit(self, number: int, count: int) -> None:
-        """The application has dealt with bytes."""
+        """Grant flow control credit for bytes that the application has consumed."""
         if self._core.credit(number, count):
             self._wake()
 
@@ -100,10 +101,10 @@ class Streams:
         self.look_whether_quiet()
         self._wake()
 
-    # What has happened.
+    # Events.
 
     def tell(self, news: News) -> None:
-        """Hand over what has come; the bytes of one stream together."""
+        """Deliver events to the readers, with each stream's data in one piece."""
         for number, _ in news.broken:
             if (stream := self._open.get(number)) is not None:
                 stream.stopped = True
@@ -116,7 +117,7 @@ class Streams:
                 stream.reader.broken(code)
 
     def tell_writable(self) -> None:
-        """Let those go on whose streams have room again."""
+        """Notify the writers whose streams have buffer space again."""
         for stream in tuple(self._full):
             room = LAST_BYTES if stream.said_end else self._write_buffer
             if self._core.unconfirmed(stream.number) <= room // 2:
@@ -124,12 +125,12 @@ class Streams:
                 stream.reader.writable()
 
     def look_whether_quiet(self) -> None:
-        """Who drains may be waiting for the peer to confirm the last bytes."""
+        """Complete a pending `drain` if the peer has acknowledged the last bytes."""
         if self._draining and not self._open and self._core.quiet:
             self._quiet.set()
 
     def end(self, code: int) -> None:
-        """The connection is over."""
+        """Break all streams, because the connection has ended."""
         streams = {*self._open.values(), *self._full}
         self._open.clear()
         self._full.clear()
@@ -142,7 +143,7 @@ class Streams:
     def _received(self, number: int, data: bytes, end: bool) -> None:
         stream = self._open.get(number) or self._opened(number)
         if stream is None:
-            self._core.credit(number, len(data))  # given up before
+            self._core.credit(number, len(data))  # the stream was already aborted
             return
         stream.owed += len(data)
         stream.heard_end = end
@@ -151,7 +152,7 @@ class Streams:
             self._leave_if_done(stream)
 
     def _opened(self, number: int) -> CoreStream | None:
-        """The stream that the peer opened, with all before it; None where it has been."""
+        """Open the peer's streams up to `number` and return that stream, or None if closed."""
         while self._next_theirs <= number and number % 4 == self._next_theirs % 4:
             stream = CoreStream(self, self._next_theirs)
             self._next_theirs += 4
@@ -164,4 +165,4 @@ class Streams:
 
     def _leave_if_done(self, stream: CoreStream) -> None:
         if stream.heard_end and stream.said_end and stream.number in self._open:
-            del self._open[stream.number]  # `tell_writable` may still have to say what arrived
+            del self._open[stream.number]  # `tell_writable` may still notify the writer

@@ -1,8 +1,8 @@
-"""A UDP socket that moves datagrams in bursts.
+"""A UDP socket that sends and receives datagrams in batches.
 
-The kernel hands over what came from one sender as one long read (UDP_GRO), and cuts one long write
-into datagrams (UDP_SEGMENT): a system call for each would cost more than all else in QUIC. Where
-it has neither, datagrams go one by one.
+The kernel merges the datagrams from one sender into one read (UDP_GRO), and splits one write into
+datagrams (UDP_SEGMENT). A system call per datagram would cost more than all the rest of QUIC.
+Without these kernel features, datagrams are handled one at a time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any
 
 Address = tuple[Any, ...]
-"""As the socket module has it: host, port, and more for IPv6."""
+"""A socket module address: host, port, and further fields for IPv6."""
 
 # From linux/udp.h and others; the socket module has no names for them.
 _SO_SNDBUFFORCE = 32
@@ -35,7 +35,7 @@ _IPV6_RECVERR = 25
 _SEGMENTS_MAX = 64
 _BURST_BYTES = 65_000
 _DATAGRAMS_A_TURN = 128
-"""After so many, a few milliseconds' work, others on the event loop have their turn."""
+"""Datagrams read before yielding to the event loop: a few milliseconds of work."""
 
 _BUFFER_BYTES = 4 * 1024 * 1024
 _BACKLOG_MAX = 4096
@@ -44,9 +44,9 @@ _BACKLOG_MAX = 4096
 class UdpSocket:
     """One bound socket on the running loop.
 
-    :param received: called with each burst from one sender, then `settled` once all that was
-        there has been read.
-    :param refused: told of an address whose host says that nobody has the port.
+    :param received: called with each burst from one sender.
+    :param settled: called after each round of reads.
+    :param refused: called with an address that returned ICMP "port unreachable".
     """
 
     def __init__(
@@ -72,25 +72,26 @@ class UdpSocket:
             try:
                 bound.setsockopt(socket.SOL_SOCKET, beyond, _BUFFER_BYTES)
             except PermissionError:
-                bound.setsockopt(socket.SOL_SOCKET, option, _BUFFER_BYTES)  # as far as allowed
+                bound.setsockopt(socket.SOL_SOCKET, option, _BUFFER_BYTES)  # capped by the kernel
         with suppress(OSError):
             bound.setsockopt(socket.SOL_UDP, _UDP_GRO, 1)
-        # Datagrams that are too long for a path are to be lost, not cut: see `path_mtu`.
+        # Datagrams above the path MTU must be dropped, not fragmented. See
+        # `blixard.transport.quic.engine.path_mtu`.
         bound.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PMTUDISC_PROBE)
         bound.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
         if bound.family == socket.AF_INET6:
             bound.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)
             bound.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         self._segments = _can_segment(bound)
-        # uvloop stops watching a socket for good when there is an error to read from it. It watches
-        # these instead, which are readable as soon as the socket wants attention.
+        # uvloop permanently stops watching a socket that has a pending error. uvloop therefore
+        # watches these epoll objects, which become readable when the socket needs attention.
         self._readable, self._writable = select.epoll(), select.epoll()
         self._readable.register(bound.fileno(), select.EPOLLIN)
         self._loop.add_reader(self._readable.fileno(), self._read)
 
     @property
     def address(self) -> Address:
-        """Where it is bound."""
+        """The bound address."""
         name: Address = self._socket.getsockname()
         return name
 
@@ -100,7 +101,7 @@ class UdpSocket:
         return self._socket.family
 
     def send(self, datagrams: Sequence[tuple[bytes, Address]]) -> None:
-        """Send datagrams in order. What the network does not take is lost, as always with UDP."""
+        """Send datagrams in order. As usual with UDP, datagrams may be lost."""
         if self.closed:
             return
         for run in _runs(datagrams, self._segments):
@@ -108,7 +109,7 @@ class UdpSocket:
                 self._wait(run)
 
     def close(self) -> None:
-        """Close it; what still waits is lost."""
+        """Close the socket and drop the queued datagrams."""
         self.closed = True
         for watch in (self._readable, self._writable):
             self._loop.remove_reader(watch.fileno())
@@ -121,7 +122,7 @@ class UdpSocket:
             try:
                 data, extra, _, address = self._socket.recvmsg(65535, socket.CMSG_SPACE(4))
             except OSError as error:
-                # Blocked at once: there is news about what was sent.
+                # A wakeup without data means that the error queue has an entry.
                 if not taken or not isinstance(error, BlockingIOError):
                     self._read_errors()
                 break
@@ -138,7 +139,7 @@ class UdpSocket:
         self._settled()
 
     def _read_errors(self) -> None:
-        """What hosts answered to datagrams that they did not take (ip(7), IP_RECVERR)."""
+        """Read the ICMP errors for sent datagrams (ip(7), IP_RECVERR)."""
         while True:
             try:
                 _, extra, _, address = self._socket.recvmsg(0, 512, socket.MSG_ERRQUEUE)
@@ -149,7 +150,7 @@ class UdpSocket:
                 self._refused(address)
 
     def _write(self, run: list[bytes], address: Address) -> bool:
-        """False where the socket takes nothing now."""
+        """Send a run of datagrams. Return False if the socket would block."""
         extra = []
         if len(run) > 1:
             extra.append((socket.SOL_UDP, _UDP_SEGMENT, struct.pack("=H", len(run[0]))))
@@ -157,15 +158,15 @@ class UdpSocket:
             try:
                 self._socket.sendmsg(run, extra, 0, address)
             except ConnectionRefusedError:
-                # That was about one sent before, perhaps to somebody else.
+                # The error belongs to an earlier datagram, possibly for another peer.
                 self._socket.sendmsg(run, extra, 0, address)
         except BlockingIOError:
             return False
         except OSError as error:
             if len(run) > 1 and error.errno in (errno.EIO, errno.EINVAL, errno.EOPNOTSUPP):
-                # This way out cannot cut: some devices compute no checksums.
+                # Segmentation is unavailable: some devices have no checksum offload.
                 self._segments = False
-                return all(self._write([one], address) for one in run)
+                return all(self._write([datagram], address) for datagram in run)
         return True
 
     def _wait(self, run: tuple[list[bytes], Address]) -> None:
@@ -186,7 +187,7 @@ class UdpSocket:
 def _runs(
     datagrams: Sequence[tuple[bytes, Address]], segments: bool
 ) -> list[tuple[list[bytes], Address]]:
-    """Datagrams that one write can carry: to one address, and of one length but for the last."""
+    """Group datagrams into writes: same address and same size, except for a shorter last."""
     runs: list[tuple[list[bytes], Address]] = []
     size = room = 0
     for data, address in datagrams:

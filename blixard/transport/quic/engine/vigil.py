@@ -1,4 +1,4 @@
-"""Watches whether a peer is still there, and whether its certificate still is good."""
+"""Enforces a connection's handshake timeout, keepalive and certificate expiry."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ _DAY_SECONDS = 24 * 3600.0
 
 
 class Vigil:
-    """Of one connection.
+    """The liveness timers of one connection.
 
-    :param client: whether it is this side that asks when there is silence.
-    :param ping: ask the peer whether it is there.
-    :param give_up: end the connection, and say why.
+    :param client: whether this side sends the keepalive pings.
+    :param ping: sends a ping.
+    :param give_up: closes the connection with a reason.
     """
 
     def __init__(
@@ -44,19 +44,19 @@ class Vigil:
 
     @property
     def ping_at(self) -> float:
-        """When to ask next if nothing comes."""
+        """When the next ping is due if nothing arrives."""
         return max(self.heard_at, self._pinged_at) + self._ping_seconds
 
     def look(self, now: float) -> None:
-        """Ask if it is time to."""
+        """Send a ping if one is due."""
         if now >= self.ping_at:
             self._pinged_at = now
             self._ping()
 
     def trust(self, certificate: x509.Certificate) -> None:
-        """The peer has proved who it is. The connection ends with that certificate at the latest.
+        """Mark the peer as authenticated, and close the connection when `certificate` expires.
 
-        Its owner has had a newer one for long by then, and connects again.
+        By then the peer has long had a renewed certificate, with which it reconnects.
         """
         self._trusted = True
         self._limit.cancel()
@@ -67,9 +67,10 @@ class Vigil:
             self._limit = self._loop.call_later(min(left, _DAY_SECONDS), self.trust, certificate)
 
     def doubt(self) -> None:
-        """The peer's host says that nobody has its port.
+        """Handle an ICMP "port unreachable" from the peer's host.
 
-        Anybody can say that. So an established connection ends only if the peer is silent too.
+        Anyone can forge that message, so an established connection is closed only if the peer also
+        fails to answer a ping.
         """
         if not self._trusted:
             self._give_up("nobody listens there")
@@ -79,7 +80,7 @@ class Vigil:
             self._verdict = self._loop.call_later(_DOUBT_SECONDS, self._judge)
 
     def stop(self) -> None:
-        """The connection has ended."""
+        """Cancel the timers."""
         self._limit.cancel()
         if self._verdict is not None:
             self._verdict.cancel()
