@@ -157,21 +157,21 @@ def _wrong_field(cls: type[Value], text: str) -> BlixardError:
 
 def _type_at(cls: type, path: str) -> type | None:
     """Return the class at a path like ``spec.nics[1].mac``, or None for an invalid path."""
-    here: Any = cls
+    hint: Any = cls
     for step in re.findall(r"\[[^\]]*\]|[^.\[\]]+", path):
-        here = _plain(here)
-        arguments = typing.get_args(here)
+        hint = _plain(hint)
+        arguments = typing.get_args(hint)
         if not step.startswith("["):
-            is_struct = isinstance(here, type) and issubclass(here, Value)
-            here = typing.get_type_hints(here).get(step) if is_struct else None
-        elif typing.get_origin(here) is dict:
-            here = arguments[1]
+            is_struct = isinstance(hint, type) and issubclass(hint, Value)
+            hint = typing.get_type_hints(hint).get(step) if is_struct else None
+        elif typing.get_origin(hint) is dict:
+            hint = arguments[1]
         else:
-            here = arguments[0] if arguments else None
-        if here is None:
+            hint = arguments[0] if arguments else None
+        if hint is None:
             return None
-    here = _plain(here)
-    return here if isinstance(here, type) else object
+    hint = _plain(hint)
+    return hint if isinstance(hint, type) else object
 
 
 def _plain(hint: Any) -> Any:
