@@ -1,4 +1,4 @@
-"""Who has which address on network nat: an index. Pure."""
+"""Index from each address on the `nat` network to the VMs that have the address."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Addresses: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
 
 
 def index(vms: Iterable[VmRecord]) -> Addresses:
-    """The index of these VMs."""
+    """Build the index for the given VMs."""
     found: Addresses = HashTrieMap()
     for vm in vms:
         found = moved(found, vm.uuid, (), vm.spec.nics)
@@ -26,10 +26,10 @@ def index(vms: Iterable[VmRecord]) -> Addresses:
 def moved(
     addresses: Addresses, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]
 ) -> Addresses:
-    """The index once a VM has the interfaces `new` instead of `old`."""
+    """Return the index after a VM's interfaces change from `old` to `new`."""
     return moved_keys(addresses, uuid, had(old), had(new))
 
 
 def had(nics: Iterable[NicSpec]) -> set[str]:
-    """The addresses of these interfaces."""
+    """Return the addresses that are assigned to the interfaces."""
     return {nic.address for nic in nics if nic.address}

@@ -1,8 +1,8 @@
-"""Who has which address on network nat: the rules.
+"""Rules for assigning addresses on the `nat` network.
 
-An address is one VM's in the whole cluster, so that it is free wherever that VM comes. Two VMs on
-different nodes have the same one where their nodes had given it out before ADDRESSES_LEVEL, and
-where no other address was left.
+An address belongs to one VM in the whole cluster, so the VM can keep the address on any node. Two
+VMs on different nodes share an address only if their nodes assigned it before ADDRESSES_LEVEL, or
+if the subnet had no free address left.
 """
 
 from __future__ import annotations
@@ -24,35 +24,35 @@ from blixard.state.outcome import Refused
 
 
 def subnet_of(state: ClusterState, node: str) -> str:
-    """The subnet of a node's VMs on nat; '' where it has not told it."""
+    """Return the subnet of a node's `nat` network, or '' if the node has not reported it."""
     record = state.nodes.get(node)
     found: str | UnsetType = UNSET if record is None else record.nat_subnet
     return found or ""
 
 
 def others(state: ClusterState, address: str, uuid: str) -> Iterator[VmRecord]:
-    """The other VMs that have an address."""
+    """Yield the VMs that have `address`, except the VM `uuid`."""
     for other in state.addresses.get(address, ()):
         if other != uuid:
             yield state.vms[other]
 
 
 def is_free_at(state: ClusterState, address: str, uuid: str, node: str) -> bool:
-    """Whether no other VM of a node has an address."""
+    """Return whether no other VM on `node` has `address`."""
     return all(other.node != node for other in others(state, address, uuid))
 
 
 def is_full(state: ClusterState, subnet: str) -> bool:
-    """Whether each address of a subnet is some VM's, on whichever node."""
+    """Return whether every address of the subnet is assigned to a VM, on any node."""
     if len(state.addresses) < room(subnet):
         return False
     return all(address in state.addresses for address in in_turn(subnet, "00:00:00:00:00:00"))
 
 
 def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
-    """Judge the addresses that a VM has and did not have in `old`.
+    """Validate the VM's addresses that are not on its previous interfaces `old`.
 
-    :raises Refused: CONFLICT where something has changed since they were chosen.
+    :raises Refused: CONFLICT if the subnet changed or an address was taken after it was chosen.
     """
     subnet = subnet_of(state, vm.node)
     for address in sorted(had(vm.spec.nics) - had(old)):
@@ -66,13 +66,13 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
 
 
 def arrived(state: ClusterState, vm: VmRecord) -> VmRecord:
-    """A VM that has just come to its node, with the addresses taken away that cannot be there.
+    """Return the record of a VM that has changed nodes, without addresses it cannot use there.
 
-    Its node then gives it others.
+    The new node then assigns replacements.
     """
     subnet = subnet_of(state, vm.node)
     if not subnet:
-        return vm  # it says so once it has started anew, and looks at its VMs then
+        return vm  # The node reports its subnet at its next start and checks its VMs then.
 
     def stays(address: str | UnsetType) -> bool:
         if not address or not is_guests(subnet, address):
@@ -89,9 +89,9 @@ def arrived(state: ClusterState, vm: VmRecord) -> VmRecord:
 def give(
     state: ClusterState, command: c.Command, body: c.GiveAddresses
 ) -> tuple[ClusterState, str]:
-    """Take over the addresses that a VM's node has chosen for it, or had given it all along.
+    """Record the addresses that a VM's node has chosen, or had already assigned to the guest.
 
-    Another node's VM may have the same one: its guest, too, keeps what it has.
+    A VM on another node may have the same address. Both guests keep their addresses.
     """
     vm = permits.known(state, body.uuid)
     if vm.deleting or vm.revision != body.expect_revision:

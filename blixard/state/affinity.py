@@ -1,4 +1,4 @@
-"""Where a VM may be for the sake of other VMs: what its placement groups say of each node."""
+"""Affinity and anti-affinity rules: the nodes that a VM's placement groups allow."""
 
 from __future__ import annotations
 
@@ -21,14 +21,16 @@ _NONE = PlacementSpec()
 
 
 class Tie(NamedTuple):
-    """A group of a VM, and the UUIDs of the others in it by the node that they are on."""
+    """A placement group of a VM, with the UUIDs of the group's other VMs by node."""
 
     group: Group
     others: Mapping[str, Collection[str]]
 
 
 class Bounds(NamedTuple):
-    """A VM may be on no node of `off` and, unless that is None, only on those of `only`."""
+    """The nodes allowed for a VM: none in `off` and, unless `only` is None, only those in
+    `only`.
+    """
 
     off: frozenset[str]
     only: frozenset[str] | None
@@ -40,15 +42,15 @@ _FREE = Bounds(frozenset(), None)
 def ties(
     state: ClusterState, vm: VmRecord, rule: str, going: Collection[str] = ()
 ) -> Iterator[Tie]:
-    """The groups that a VM names in a field of its placement.
+    """Yield the groups that the VM lists in the placement field `rule`.
 
-    :param going: UUIDs of VMs that go where it goes: it need not go where they are.
+    :param going: UUIDs of VMs that will follow this VM. Their current nodes are ignored.
     """
     for name in getattr(vm.spec.placement, rule):
         group = Group(rule, vm.owner, name)
         others = {}
         for node, uuids in state.groups.get(group, _NOWHERE).items():
-            if found := [one for one in uuids if one != vm.uuid and one not in going]:
+            if found := [uuid for uuid in uuids if uuid != vm.uuid and uuid not in going]:
                 others[node] = found
         yield Tie(group, others)
 
@@ -57,22 +59,25 @@ _NOWHERE: Mapping[str, Collection[str]] = {}
 
 
 def going_with(state: ClusterState, part_of: str | UnsetType) -> frozenset[str]:
-    """The UUIDs of the VMs that an operation is still to move: the next one follows those that it
-    has moved. None where there is no such operation.
+    """Return the UUIDs of the VMs that a batch operation has yet to migrate.
+
+    These VMs follow the VMs that have already migrated. The set is empty if the operation does not
+    exist.
     """
-    one = state.operations.get(part_of or "")
-    steps = () if one is None or one.plan is UNSET else one.plan.steps
+    operation = state.operations.get(part_of or "")
+    steps = () if operation is None or operation.plan is UNSET else operation.plan.steps
     return frozenset(step.vm for step in steps if step.state is not StepState.DONE)
 
 
 def bounds(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> Bounds:
-    """Which nodes the groups of a VM leave it."""
+    """Return the nodes that the VM's placement groups allow."""
     if vm.spec.placement == _NONE:
         return _FREE
     off: set[str] = set()
     for name in vm.spec.placement.apart:
         group = Group("apart", vm.owner, name)
-        # There may be one on each of many nodes: only its own can have no other.
+        # The group may span many nodes. Only on the VM's own node can the VM be the sole member, so
+        # only that node needs a closer check.
         found = set(state.groups.get(group, _NOWHERE))
         off |= {node for node in found if node != vm.node or _others_at(state, vm, group, node)}
     only: frozenset[str] | None = None
@@ -82,35 +87,38 @@ def bounds(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> Bo
 
 
 def _others_at(state: ClusterState, vm: VmRecord, group: Group, node: str) -> list[str]:
-    """The UUIDs of the others in a group that are on a node."""
-    there = state.groups.get(group, _NOWHERE).get(node, ())
-    return [uuid for uuid in there if uuid != vm.uuid]
+    """Return the UUIDs of the group's other VMs on `node`."""
+    uuids = state.groups.get(group, _NOWHERE).get(node, ())
+    return [uuid for uuid in uuids if uuid != vm.uuid]
 
 
 def _together(state: ClusterState, vm: VmRecord, going: Collection[str]) -> Iterator[Tie]:
-    """The groups that it has to follow: to where the others are, or where they return to.
+    """Yield the VM's affinity groups, with the current and home nodes of their other VMs.
 
-    What is on its own node, which is cordoned, is to leave that as well, and will follow it.
+    If the VM's own node is cordoned, group members on that node are ignored: they must leave too,
+    and will follow this VM.
     """
     left = vm.node if vm.node in state.cordons else ""
     for tie in ties(state, vm, "together", going):
         others = {node: uuids for node, uuids in tie.others.items() if node != left}
         found = [state.vms.get(uuid) for uuids in others.values() for uuid in uuids]
-        homes = {one.home for one in found if one is not None and one.home is not UNSET}
+        homes = {member.home for member in found if member is not None and member.home is not UNSET}
         if others:
             yield Tie(tie.group, dict.fromkeys(homes, ()) | others)
 
 
 def company(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> list[VmRecord]:
-    """The VMs on its node that will follow a VM to another one."""
+    """Return the VMs on the same node that will follow this VM to another node."""
     emptied = vm.node in state.cordons
-    there = {uuid for tie in ties(state, vm, "together") for uuid in tie.others.get(vm.node, ())}
-    following = (state.vms.get(uuid) for uuid in there if emptied or uuid in going)
-    return [one for one in following if one is not None]
+    neighbours = {
+        uuid for tie in ties(state, vm, "together") for uuid in tie.others.get(vm.node, ())
+    }
+    following = (state.vms.get(uuid) for uuid in neighbours if emptied or uuid in going)
+    return [member for member in following if member is not None]
 
 
 def why_not_at(state: ClusterState, vm: VmRecord, node: str, going: Collection[str] = ()) -> str:
-    """Which group keeps a VM off a node, and for whose sake, in words; '' where none does."""
+    """Return which group and VMs keep the VM off `node`, or '' if the node is allowed."""
     if vm.spec.placement == _NONE:
         return ""
     for name in vm.spec.placement.apart:
@@ -126,24 +134,27 @@ def why_not_at(state: ClusterState, vm: VmRecord, node: str, going: Collection[s
 def check(
     state: ClusterState, command: Command, vm: VmRecord, node: str, going: Collection[str] = ()
 ) -> None:
-    """:raises Refused: CONFLICT where a VM cannot come to a node since another one did."""
+    """Check that the VM's placement groups still allow `node`.
+
+    :raises Refused: CONFLICT if another VM was placed meanwhile and now excludes the node.
+    """
     if command.level >= PLACEMENT_LEVEL and (why := why_not_at(state, vm, node, going)):
         raise Refused(Code.CONFLICT, why, field="spec.placement")
 
 
 def why_nowhere(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> str:
-    """Which groups leave a VM no node at all, in words; '' where they leave one."""
+    """Return why the VM's groups exclude every node, or '' if some node is allowed."""
     off, only = bounds(state, vm, going)
     left = frozenset(state.nodes) if only is None else only
     if left - off or (only is None and not off):
         return ""
-    said = [_keeps_on(state, vm, tie) for tie in _together(state, vm, going)]
+    reasons = [_keeps_on(state, vm, tie) for tie in _together(state, vm, going)]
     for node in sorted(left)[:NAMED_MAX]:
-        tie = next(one for one in ties(state, vm, "apart") if node in one.others)
-        said.append(_keeps_off(state, vm, tie, node))
+        tie = next(candidate for candidate in ties(state, vm, "apart") if node in candidate.others)
+        reasons.append(_keeps_off(state, vm, tie, node))
     more = f", and so on for {len(left)} nodes" if len(left) > NAMED_MAX else ""
-    do = "add a node, or make it prefer_apart" if only is None else "take it out of one of them"
-    return f"{'; '.join(said)}{more}: {do}"
+    remedy = "add a node, or make it prefer_apart" if only is None else "take it out of one of them"
+    return f"{'; '.join(reasons)}{more}: {remedy}"
 
 
 def _keeps_off(state: ClusterState, vm: VmRecord, tie: Tie, node: str) -> str:
@@ -160,10 +171,10 @@ def _keeps(vm: VmRecord, tie: Tie) -> str:
 
 
 def _place(state: ClusterState, tie: Tie, node: str) -> str:
-    """A node, and which VMs of a group are there."""
+    """Describe a node and the group's VMs on it, for an error message."""
     if not tie.others[node]:
         return f"node {node}, which is their home"
-    # One may be on its way into the state: see blixard.services.coming.
+    # A VM may be placed but not committed yet: see blixard.services.coming.
     found = (state.vms.get(uuid) for uuid in tie.others[node])
     names = sorted("a new VM" if vm is None else vm.name for vm in found)
     more = len(names) - NAMED_MAX

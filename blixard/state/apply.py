@@ -1,8 +1,8 @@
-"""apply(state, command): the one way the replicated state changes. Pure and deterministic.
+"""`apply(state, command)`: the only way the replicated state changes. Pure and deterministic.
 
-It re-checks what the proposer decided on, because the state may have moved since: a decision
-on an old revision is answered CONFLICT and taken again. Level-1 rules stay as they are for
-ever; new rules come with a new level.
+The state may have changed since the proposer made its decision, so `apply` checks the decision
+again. A decision based on an old revision gets CONFLICT, and the proposer decides again. The rules
+of feature level 1 never change; new rules require a new feature level.
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ from blixard.state.results import advanced, may_be_forgotten, recorded, with_res
 _NO_MEMBER = Outcome(
     code=Code.UNAVAILABLE, message="this node is no member of the cluster: ask another one"
 )
-"""Told to a node that was removed. It is not recorded: the request may be repeated elsewhere."""
+"""The outcome for a removed node. Not stored, so that the request can be retried on another
+node.
+"""
 
 
 _FORGOTTEN = Outcome(
@@ -33,20 +35,20 @@ _FORGOTTEN = Outcome(
 
 
 class Applied(NamedTuple):
-    """The next state and what the proposer is told."""
+    """The next state, and the outcome that is returned to the proposer."""
 
     state: ClusterState
     outcome: Outcome
 
 
 class UnknownLevel(Exception):
-    """A command of a newer level: this node must not guess and halts."""
+    """A command has a feature level that this version does not support. The node must halt."""
 
 
 def apply(state: ClusterState, command: c.Command) -> Applied:
-    """The state after `command`.
+    """Apply `command` and return the next state and the outcome.
 
-    :raises UnknownLevel: for a command this version cannot know.
+    :raises UnknownLevel: if the command's feature level is newer than this version supports.
     """
     if command.level > c.FEATURE_LEVEL:
         raise UnknownLevel(

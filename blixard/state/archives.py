@@ -1,4 +1,4 @@
-"""The rule for VMs that come with their disk."""
+"""The rule for VMs that are imported or restored together with their disk."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from blixard.state.cluster import ClusterState
 def import_vm(
     state: ClusterState, command: c.Command, body: c.ImportVm
 ) -> tuple[ClusterState, str]:
-    """The image and the VM on it, or neither; each by its own rule. An image that is there already
-    stays with its tenant.
+    """Record the image and create the VM on it atomically, each by its own rule.
+
+    An image that already exists keeps its tenant.
     """
-    there = body.image.key in state.images
-    image = replace(body.image, tenant=UNSET) if there else body.image
+    exists = body.image.key in state.images
+    image = replace(body.image, tenant=UNSET) if exists else body.image
     old = restores.replaced(state, body)
     state, _ = images.put(restores.make_way(state, body), command, c.PutImage(image=image))
     state, key = vms.create(
@@ -27,7 +28,7 @@ def import_vm(
 
 
 def arrival(before: ClusterState, command: c.Command, body: c.ImportVm) -> tuple[str, ...]:
-    """For the audit log: that it is new and, of a restored VM, from which backup."""
+    """Return the audit fields: created or replaced and, for a restored VM, the backup."""
     how = body.vm.restoring
     if how is UNSET:
         return audit_words.created(before, command, body)

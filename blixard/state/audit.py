@@ -1,4 +1,7 @@
-"""From an applied command to its audit record. Pure: equal on every node and at every replay."""
+"""Builds the audit record of an applied command.
+
+The functions are pure, so the record is the same on every node and at every replay.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,13 @@ OK = "ok"
 def describe(
     before: ClusterState, command: c.Command, after: ClusterState, outcome: Outcome
 ) -> AuditEvent | None:
-    """The record of a command, None where there is nothing to record.
+    """Return the audit record of a command, or None if the command is not audited.
 
-    That is: what a node reports of its guests, or the leader of nodes; a repeat of a request that
-    was carried out before; and a conflict, after which the decision is taken again under the same
-    id.
+    Not audited are: a node's reports about its guests; the leader's reports about nodes; a repeat
+    of a request that was already applied; and a conflict, because the proposer retries under the
+    same request ID.
     """
-    body, told = command.body, command.level >= c.TELLING_LEVEL
+    body, with_tenant = command.body, command.level >= c.TELLING_LEVEL
     about, details = COMMANDS[type(body)].about, COMMANDS[type(body)].details
     if not about or outcome.code is Code.CONFLICT:
         return None
@@ -42,13 +45,13 @@ def describe(
         code=OK if outcome.code is None else outcome.code.value,
         request_id=command.request_id,
         node=command.proposer,
-        tenant=words.owner(before, command, resource) if told else "",
+        tenant=words.owner(before, command, resource) if with_tenant else "",
         address=command.address or "",
     )
 
 
 def lost(state: ClusterState, first: int, last: int) -> AuditEvent:
-    """Stands for the log entries `first` to `last`, which a snapshot replaced unrecorded."""
+    """Return a placeholder for entries `first` to `last`, which a snapshot replaced unaudited."""
     return AuditEvent(
         at_ms=state.clock_ms, method="lost", resource=f"entries/{first}-{last}", code="unknown"
     )

@@ -1,4 +1,4 @@
-"""What the audit log says of a command: which thing it concerned, and what changed of it."""
+"""Describes commands for the audit log: the affected resource and the fields that changed."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from blixard.state.handover import images_with
 
 
 def vm(state: ClusterState, body: Any) -> str:
-    """The VM of the command's `uuid`, by name."""
+    """Return the resource name of the VM with the command's `uuid`."""
     record = state.vms.get(body.uuid)
     return f"vm/{body.uuid if record is None else record.name}"
 
@@ -29,29 +29,29 @@ def vm(state: ClusterState, body: Any) -> str:
 def copy(
     state: ClusterState, command: c.Command, body: c.ReportImage | c.HoldImage
 ) -> tuple[str, ...]:
-    """What became of a node's copy."""
+    """Return whether the node's image replica is damaged, repaired or complete."""
     if command.level < c.MENDING_LEVEL:
         return ()
     if isinstance(body, c.ReportImage) and body.damaged:
         return ("copy=damaged",)
     images = (image for image in state.images.values() if image.sha256 == body.sha256)
-    mended = any(body.node in image.damaged_on for image in images)
-    return ("copy=mended" if mended else "copy=whole",)
+    repaired = any(body.node in image.damaged_on for image in images)
+    return ("copy=mended" if repaired else "copy=whole",)
 
 
 def image(state: ClusterState, body: Any) -> str:
-    """The image of the command's `sha256`, by name."""
+    """Return the resource name of the image with the command's `sha256`."""
     record = state.image_by_content(body.sha256)
     return f"image/{body.sha256 if record is None else record.key}"
 
 
 def nothing(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
-    """The thing concerned says it all."""
+    """Return no fields, for commands that the resource name describes fully."""
     return ()
 
 
 def changed(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple[str, ...]:
-    """The names of the fields, a platform, a power order, a new name and another home."""
+    """Return the changed field names and any new platform, power state, name, home or tenant."""
     if (old := before.vms.get(body.uuid)) is None:
         return ()
     differ = [row.name for row in differing(old.spec, body.spec)]
@@ -64,7 +64,7 @@ def changed(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple
 
 
 def _moved(before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str) -> tuple[str, ...]:
-    """The new tenant, and what went there with the VM."""
+    """Return the new tenant, and the volumes and images that are transferred with the VM."""
     vm = replace(old, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
     vm = replace(vm, drivers_sha256=body.drivers_after(old))
     volumes = (f"volume={disk.volume}" for disk in vm.spec.disks)
@@ -73,22 +73,22 @@ def _moved(before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str) -
 
 
 def created(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
-    """That it is new: the method may be one that also changes and deletes."""
+    """Mark a creation, because the same method may also change or delete the resource."""
     return ("created",) if command.level >= c.TELLING_LEVEL else ()
 
 
 def deleted(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
-    """That it was to go."""
+    """Mark a deletion."""
     return ("deleted",) if command.level >= c.TELLING_LEVEL else ()
 
 
 def resized(before: ClusterState, command: c.Command, body: c.ChangeVolume) -> tuple[str, ...]:
-    """To what size."""
+    """Return the volume's new size."""
     return (f"size_mib={body.size_mib}",) if command.level >= c.TELLING_LEVEL else ()
 
 
 def put_image(before: ClusterState, command: c.Command, body: c.PutImage) -> tuple[str, ...]:
-    """That it is new, or what changed of it."""
+    """Mark a new image, or return the changes to an existing image."""
     if command.level < c.TELLING_LEVEL:
         return ()
     if (old := before.images.get(body.image.key)) is None:
@@ -101,24 +101,27 @@ def put_image(before: ClusterState, command: c.Command, body: c.PutImage) -> tup
 def guest_access(
     before: ClusterState, command: c.Command, body: c.NoteGuestAccess
 ) -> tuple[str, ...]:
-    """The program or the file."""
+    """Return the program that was run or the file that was accessed in the guest."""
     return (body.subject,)
 
 
 def snapshot(
     before: ClusterState, command: c.Command, body: c.CreateVmSnapshot | c.DeleteVmSnapshot
 ) -> tuple[str, ...]:
-    """Its name."""
+    """Return the snapshot's name."""
     return (f"snapshot={body.name}",)
 
 
 def revert(before: ClusterState, command: c.Command, body: c.RevertVm) -> tuple[str, ...]:
-    """Where to, and whether the VM runs then."""
+    """Return the snapshot and the power state after the revert."""
     return (f"snapshot={body.snapshot}", f"power={body.power.value}")
 
 
 def token(before: ClusterState, command: c.Command, body: c.CreateToken) -> tuple[str, ...]:
-    """Its name and role: the state forgets it one day, and callers are recorded by name."""
+    """Return the token's name, role, tenants and lifetime.
+
+    The state eventually drops the token, and audit records identify callers by the token's name.
+    """
     if command.level < c.FORGETTING_LEVEL:
         return ()
     new = body.token
@@ -130,7 +133,7 @@ def token(before: ClusterState, command: c.Command, body: c.CreateToken) -> tupl
 
 
 def revoked(before: ClusterState, command: c.Command, body: c.RevokeToken) -> tuple[str, ...]:
-    """The name that its callers were recorded by."""
+    """Return the revoked token's tenants and its name, which identifies its callers in the log."""
     old = before.tokens.get(body.id)
     if old is None or command.level < c.TELLING_LEVEL:
         return ()
@@ -139,12 +142,12 @@ def revoked(before: ClusterState, command: c.Command, body: c.RevokeToken) -> tu
 
 
 def _tenants(token: TokenRecord) -> tuple[str, ...]:
-    """Those that it may act for."""
+    """Return the tenants that the token may act for."""
     return () if token.tenants is UNSET else tuple(f"tenant={name}" for name in token.tenants)
 
 
 def enrolment(before: ClusterState, command: c.Command, body: c.CreateEnrolment) -> tuple[str, ...]:
-    """As what hosts may join by it, how many, and how long."""
+    """Return the enrolment token's role, number of uses and lifetime."""
     if command.level < c.TELLING_LEVEL:
         return ()
     new = body.enrolment
@@ -153,12 +156,12 @@ def enrolment(before: ClusterState, command: c.Command, body: c.CreateEnrolment)
 
 
 def policy(before: ClusterState, command: c.Command, body: c.PutPolicy) -> tuple[str, ...]:
-    """What it says now, as a whole."""
+    """Return the complete new text of the policy."""
     return (f"text={body.policy.text}",) if command.level >= c.TELLING_LEVEL else ()
 
 
 def quota(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[str, ...]:
-    """The limits that changed, and to what; 0 is none."""
+    """Return the limits that changed, with their new values. 0 means unlimited."""
     if command.level < c.TELLING_LEVEL:
         return ()
     old = before.quotas.get(body.quota.tenant)
@@ -169,24 +172,24 @@ def quota(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[s
 
 
 def admitted(before: ClusterState, command: c.Command, body: c.AdmitMember) -> tuple[str, ...]:
-    """As what a host joined, and by which enrolment token."""
+    """Return the new member's role and ID, and the enrolment token that it used."""
     by = (f"enrolment={body.enrolment}",) if body.enrolment else ()
     return (f"role={body.member.role.value}", f"id={body.member.id}", *by)
 
 
 def member(before: ClusterState, command: c.Command, body: c.ChangeMember) -> tuple[str, ...]:
-    """The new role; of an address, that it is new."""
+    """Return the new role, and a marker if the address changed."""
     role = () if body.role is None else (f"role={body.role.value}",)
     return role if body.address is None else (*role, "address")
 
 
 def removed(before: ClusterState, command: c.Command, body: c.RemoveMember) -> tuple[str, ...]:
-    """Its number, and whether what only it had was given up."""
+    """Return the member's ID, and a marker if data that only this node had was given up."""
     return (f"id={body.id}", *(("data_lost",) if body.data_lost else ()))
 
 
 def placing(before: ClusterState, command: c.Command, body: c.PlaceImage) -> tuple[str, ...]:
-    """Where else the image is to be."""
+    """Return the image's placement settings that changed."""
     return tuple(
         f"{name}={_listed(getattr(body.after, name))}"
         for name in Placing.__struct_fields__
@@ -195,48 +198,53 @@ def placing(before: ClusterState, command: c.Command, body: c.PlaceImage) -> tup
 
 
 def image_rules(before: ClusterState, command: c.Command, body: c.SetImageRules) -> tuple[str, ...]:
-    """All of them."""
+    """Return all image rules."""
     return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
 
 
 def platform(before: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[str, ...]:
-    """Its number, machine type and CPUs."""
+    """Return the CPU baseline's number, machine type and CPU models."""
     new = body.platform
     cpus = (f"cpu={cpu.model}" for cpu in new.cpus)
     return (f"number={new.number}", f"machine={new.machine}", *cpus)
 
 
 def operation(before: ClusterState, body: Any) -> str:
-    """The VM of an operation; '' for a step that changes nothing for good."""
+    """Return the resource name of an operation's VM, or '' for a step with no lasting effect."""
     found = before.operations.get(body.id)
     if isinstance(body, c.AdvanceOperation):
         lasting = ENDED | {OperationState.COMPLETING}
         if body.seen is body.state or body.state not in lasting:
             return ""
-    of_one = found is not None and found.plan is UNSET
-    return f"vm/{found.name}" if found is not None and of_one else f"operation/{body.id}"
+    single_vm = found is not None and found.plan is UNSET
+    return f"vm/{found.name}" if found is not None and single_vm else f"operation/{body.id}"
 
 
 def migration(before: ClusterState, command: c.Command, body: c.BeginMigration) -> tuple[str, ...]:
-    """Where from, where to, and how."""
-    one = body.operation
-    return (f"operation={one.id}", f"from={one.source}", f"to={one.target}", f"way={one.way.value}")
+    """Return the migration's ID, source, target and method."""
+    record = body.operation
+    return (
+        f"operation={record.id}",
+        f"from={record.source}",
+        f"to={record.target}",
+        f"way={record.way.value}",
+    )
 
 
 def advanced(before: ClusterState, command: c.Command, body: c.AdvanceOperation) -> tuple[str, ...]:
-    """How far it is; the VM is the target's from COMPLETING on."""
+    """Return the operation's new state. From COMPLETING on, the VM belongs to the target."""
     return (f"operation={body.id}", f"state={body.state.value}")
 
 
 def cancelled(before: ClusterState, command: c.Command, body: c.CancelOperation) -> tuple[str, ...]:
-    """What was to end."""
+    """Return the ID of the operation to cancel."""
     return (f"operation={body.id}", "cancelled")
 
 
 def host_is_off(
     before: ClusterState, command: c.Command, body: c.ResolveOperation
 ) -> tuple[str, ...]:
-    """Whose host was said to be off."""
+    """Return the operation and the node whose host was confirmed to be off."""
     found = before.operations.get(body.id)
     return (f"operation={body.id}", *(() if found is None else (f"host_is_off={found.source}",)))
 
@@ -244,17 +252,17 @@ def host_is_off(
 def placement_rules(
     before: ClusterState, command: c.Command, body: c.SetPlacementRules
 ) -> tuple[str, ...]:
-    """All of them."""
+    """Return all placement rules."""
     return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
 
 
 def cordoned(before: ClusterState, command: c.Command, body: c.CordonNode) -> tuple[str, ...]:
-    """That it takes no VMs, and why."""
+    """Mark a cordon and return its reason."""
     return ("cordoned", *((f"reason={body.reason}",) if body.reason else ()))
 
 
 def uncordoned(before: ClusterState, command: c.Command, body: c.UncordonNode) -> tuple[str, ...]:
-    """That it takes VMs again, and which start with that."""
+    """Mark an uncordon and return the VMs that start as a result."""
     cordon = before.cordons.get(body.node)
     stopped = () if cordon is None or cordon.stopped is UNSET else cordon.stopped
     names = sorted(before.vms[uuid].name for uuid in stopped if uuid in before.vms)
@@ -262,22 +270,23 @@ def uncordoned(before: ClusterState, command: c.Command, body: c.UncordonNode) -
 
 
 def planned(before: ClusterState, body: c.BeginPlan) -> str:
-    """The node that is drained, or gets its VMs back."""
+    """Return the node that is drained or gets its VMs back, or the resource of a rebalance."""
     node = body.operation.source or body.operation.target
     return f"node/{node}" if node else "cluster/balance"
 
 
 def plan(before: ClusterState, command: c.Command, body: c.BeginPlan) -> tuple[str, ...]:
-    """What begins, and with how many VMs."""
-    one = body.operation
-    vms = 0 if one.plan is UNSET else len(one.plan.steps)
-    said = (f"operation={one.id}", one.kind.value, f"vms={vms}")
-    return (*said, "uncordoned") if body.uncordon else said
+    """Return the batch operation's ID, kind and number of VMs."""
+    record = body.operation
+    vms = 0 if record.plan is UNSET else len(record.plan.steps)
+    fields = (f"operation={record.id}", record.kind.value, f"vms={vms}")
+    return (*fields, "uncordoned") if body.uncordon else fields
 
 
 def plan_step(before: ClusterState, body: c.AdvancePlan) -> str:
-    """The VM that is ordered on or off, or the operation where that is over; '' for other steps:
-    moves have records of their own.
+    """Return the VM that a step starts or stops, or the operation if it has ended.
+
+    Return '' for other steps, because migrations have their own audit records.
     """
     if (step := _order(before, body)) is not None:
         vm = before.vms.get(step.vm)
@@ -286,16 +295,16 @@ def plan_step(before: ClusterState, body: c.AdvancePlan) -> str:
 
 
 def plan_state(before: ClusterState, command: c.Command, body: c.AdvancePlan) -> tuple[str, ...]:
-    """What is ordered, or how it ended."""
+    """Return whether the step starts or stops its VM, or else the operation's final state."""
     if (step := _order(before, body)) is not None:
         return (f"operation={body.id}", step.way.value)
     return (f"state={body.state.value}",)
 
 
 def _order(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
-    """The step by which a VM is ordered on or off; a leader begins one at a time."""
-    one = before.operations.get(body.id)
-    old = () if one is None or one.plan is UNSET else one.plan.steps
+    """Return the step that begins to start or stop a VM. The leader begins one at a time."""
+    record = before.operations.get(body.id)
+    old = () if record is None or record.plan is UNSET else record.plan.steps
     for place, step in body.steps.items():
         begun = place >= len(old) or old[place].state is not step.state
         if step.state is StepState.RUNNING and begun and not step.moves:
@@ -304,9 +313,9 @@ def _order(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
 
 
 def owner(before: ClusterState, command: c.Command, resource: str) -> str:
-    """The tenant whose the resource is; '' for what is the whole cluster's.
+    """Return the tenant that owns the resource, or '' for a cluster-wide resource.
 
-    Of what moves that is who loses it: a field names the new one.
+    For a transfer between tenants this is the previous owner. A field names the new owner.
     """
     match body := command.body:
         case c.CreateVm() | c.ImportVm():

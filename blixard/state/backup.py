@@ -1,7 +1,7 @@
-"""A backup's file: a line that says what it is, the SHA-256 of the rest, and a snapshot.
+"""The file format of a state backup: a header line, the snapshot's SHA-256, and the snapshot.
 
-It has no secret in the clear: of tokens there are hashes, and user-data is sealed under a key that
-is in the nodes' files alone.
+The file contains no plaintext secrets. Tokens are stored as hashes, and user-data is sealed with a
+key that exists only in the nodes' files.
 """
 
 from __future__ import annotations
@@ -16,13 +16,16 @@ _DIGEST_BYTES = 64
 
 
 def pack(state: ClusterState) -> bytes:
-    """The file of a state."""
+    """Return the content of a backup file for `state`."""
     data = codec.encode(state)
     return b"".join((HEAD, hashlib.sha256(data).hexdigest().encode(), b"\n", data))
 
 
 def data_of(content: bytes) -> bytes:
-    """The snapshot in a file. :raises ValueError: for anything else, and a damaged file."""
+    """Return the snapshot in a backup file.
+
+    :raises ValueError: if the file is not a state backup or is damaged.
+    """
     if not content.startswith(HEAD):
         raise ValueError("it is no backup of a cluster's state")
     at = len(HEAD) + _DIGEST_BYTES
@@ -33,5 +36,8 @@ def data_of(content: bytes) -> bytes:
 
 
 def unpack(content: bytes) -> ClusterState:
-    """The state in a file. :raises ValueError: as `data_of`, and for one of a newer version."""
+    """Return the state in a backup file.
+
+    :raises ValueError: as `data_of`, and for a backup made by a newer version.
+    """
     return codec.decode(data_of(content))

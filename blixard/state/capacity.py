@@ -1,7 +1,7 @@
-"""The rules for how full nodes may be, and what each has left.
+"""Capacity and overcommit rules for nodes.
 
-What a command adds to a node is seen by comparing the state after it with the one before: so there
-is one rule for all that takes room.
+A command's demand on a node is found by comparing the states before and after the command, so one
+rule covers every command that uses capacity.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _SUM = re.compile(r"\b\d+ are taken\b")
 
 
 def load(state: ClusterState, node: str) -> NodeLoad:
-    """What is taken on a node, and the most that may be. Nothing for who sees some tenants."""
+    """Return a node's usage and limits. Both are empty for a tenant-scoped state."""
     if isinstance(state, ScopedState):
         return NodeLoad()
     record, room = state.nodes.get(node), state.rooms.get(node)
@@ -46,36 +46,36 @@ def load(state: ClusterState, node: str) -> NodeLoad:
 
 
 def why_no_room(state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None) -> str:
-    """Why a node has no room for a VM as it is in `vm`, in words; '' where it has.
+    """Return why `node` lacks capacity for the record `vm`, or '' if the VM fits.
 
-    What the node keeps for that VM already does not count against it.
+    Capacity that the node already reserves for this VM counts as available.
 
-    :param on: whether its guest is to be on there; None: as its record has it.
+    :param on: whether the guest will run on the node; None to derive this from the record.
     """
     reason, _ = next(_objections(state, node, vm, on=on), ("", ""))
     return quiet(reason) if isinstance(state, ScopedState) else reason
 
 
 def why_no_memory(state: ClusterState, node: str, vm: VmRecord) -> str:
-    """As why_no_room, for a VM whose files are there: its memory and its CPUs alone count."""
+    """Like `why_no_room`, but check only memory and CPUs, for a VM whose files are on the node."""
     found = _objections(state, node, vm, on=None)
     reason = next((reason for reason, kind in found if kind != "disk"), "")
     return quiet(reason) if isinstance(state, ScopedState) else reason
 
 
 def quiet(reason: str) -> str:
-    """Why there is no room, as it is told to who may not know how much other tenants have."""
+    """Remove the usage totals from a reason, for callers who may not see other tenants' usage."""
     return _SUM.sub("too much is taken", reason)
 
 
 def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
-    """Judge what a command has made of the state.
+    """Check that a command has not exceeded a node's capacity.
 
-    Whoever places a VM has seen to it that it fits: if it does not, others were faster, and there
-    may be room elsewhere.
+    The scheduler places a VM only where it fits. If the VM no longer fits, a concurrent command
+    took the capacity, and another node may still have enough.
 
-    :raises Refused: CONFLICT where that is so, and RESOURCE_EXHAUSTED for any other command that
-        takes more of a node than there is.
+    :raises Refused: CONFLICT for such a placement, and RESOURCE_EXHAUSTED for any other command
+        that exceeds a node's capacity.
     """
     placed = isinstance(body, (c.CreateVm, c.ImportVm, c.BeginMigration))
     if not placed and after.loads is before.loads:
@@ -88,22 +88,23 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
 
 
 def warnings(before: ClusterState, after: ClusterState, body: c.Body) -> tuple[str, ...]:
-    """What a command has taken of a node that it does not have, where that is not refused."""
+    """Return the capacity limits that a command exceeds, if the limits are not enforced."""
     if before.placement_rules.enforced or before.level < c.PLACEMENT_LEVEL:
         return ()
     return tuple(reason for reason, _ in _lacking(before, after, body))
 
 
 def fitting(state: ClusterState) -> PlacementRules:
-    """The rules of a cluster that had none: all VMs that there are can be on, and who makes more is
-    only warned.
+    """Return initial placement rules for a cluster that had none.
+
+    The limits allow all existing VMs to run at once, and exceeding them only causes a warning.
     """
     rules = PlacementRules(enforced=False)
     sums: dict[str, Taken] = {}
     for vm in state.vms.values():
         size = taken_of_host(vm)
-        one = None if vm.moving is UNSET else state.operations.get(vm.moving)
-        for name in {vm.node} if one is None else {vm.node, one.target}:
+        migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
+        for name in {vm.node} if migration is None else {vm.node, migration.target}:
             vcpus, memory_mib = sums.get(name, (0, 0))
             sums[name] = Taken(vcpus + size.vcpus, memory_mib + size.memory_mib)
     nodes = [(state.nodes[name], sizes) for name, sizes in sums.items() if name in state.nodes]
@@ -119,12 +120,12 @@ def fitting(state: ClusterState) -> PlacementRules:
 
 
 def _per_mille(part: int, whole: int) -> int:
-    """Rounded up."""
+    """Return `part` in thousandths of `whole`, rounded up."""
     return -(-part * 1000 // whole)
 
 
 def _lacking(before: ClusterState, after: ClusterState, body: c.Body) -> Iterator[tuple[str, str]]:
-    """What a command takes more of a node than there is, each in words and as its kind."""
+    """Yield (reason, resource kind) for each limit that a command's added demand exceeds."""
     match body:
         case c.CreateVm() | c.ImportVm():
             uuid = body.vm.uuid
@@ -145,14 +146,15 @@ def _lacking(before: ClusterState, after: ClusterState, body: c.Body) -> Iterato
         "vcpus": takes.vcpus > has.vcpus,
         "disk": old is None or node != old.node,
     }
-    known = replace(before, operations=after.operations)  # what a move brings is in its own
+    # A migration's operation has its transfer size.
+    known = replace(before, operations=after.operations)
     for reason, kind in _objections(known, node, vm, on=None):
         if grown[kind]:
             yield reason, kind
 
 
 def _field(body: c.Body, kind: str) -> str:
-    """The field of a request that asks too much."""
+    """Return the request field to blame for the exceeded limit."""
     match body:
         case c.BeginMigration():
             return "target_node_id"
@@ -163,18 +165,18 @@ def _field(body: c.Body, kind: str) -> str:
 
 
 def _takes(state: ClusterState, vm: VmRecord | None, node: str) -> Taken:
-    """What a VM takes of a node that its guest is on, or on its way to."""
+    """Return the CPUs and memory that a VM uses on `node`, its current node or migration target."""
     if vm is None or not loads.is_on(vm, state.operations):
         return Taken(0, 0)
-    one = None if vm.moving is UNSET else state.operations.get(vm.moving)
-    there = node == vm.node or (one is not None and node == one.target)
-    return taken_of_host(vm) if there else Taken(0, 0)
+    migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
+    on_node = node == vm.node or (migration is not None and node == migration.target)
+    return taken_of_host(vm) if on_node else Taken(0, 0)
 
 
 def _objections(
     state: ClusterState, node: str, vm: VmRecord, *, on: bool | None
 ) -> Iterator[tuple[str, str]]:
-    """What a node lacks for a VM, each in words and as its kind."""
+    """Yield (reason, resource kind) for each resource that `node` lacks for the VM."""
     record = state.nodes.get(node)
     if record is None:
         yield f"there is no node {node}", "memory"
@@ -185,7 +187,8 @@ def _objections(
         own = loads.held(old, state.operations).get(node, loads.NOTHING)
     if loads.is_on(vm, state.operations) if on is None else on:
         rules, has = state.placement_rules, state.loads.get(node, loads.NOTHING)
-        if vm.home == node:  # of those that return to it, the first one has the room
+        # Of the VMs that return to this node, the first to arrive gets the capacity.
+        if vm.home == node:
             has, own = _without_due(has), _without_due(own)
         most, needs = most_of(rules, record), taken_of_host(vm)
         taken = has.memory_mib - own.memory_mib
@@ -207,9 +210,9 @@ def _objections(
 
 
 def why_no_disk(state: ClusterState, node: str, vm: VmRecord, *, brings: int = 0) -> str:
-    """Why a node's disk has no room for the files of a VM, in words; '' where it has.
+    """Return why the node lacks disk space for the VM's files, or '' if they fit.
 
-    :param brings: how many bytes would be copied there, beside images that the node lacks.
+    :param brings: bytes to be copied to the node, in addition to the images that it lacks.
     """
     room = state.rooms.get(node)
     if room is None:
@@ -225,14 +228,14 @@ def why_no_disk(state: ClusterState, node: str, vm: VmRecord, *, brings: int = 0
 
 
 def _without_due(load: loads.Load) -> loads.Load:
-    """What is taken by guests that are on a node, or on their way there."""
+    """Return the load without the reservations for guests that will return to the node later."""
     return load._replace(
         memory_mib=load.memory_mib - load.due_mib, vcpus=load.vcpus - load.due_vcpus
     )
 
 
 def most_of(rules: PlacementRules, node: NodeRecord) -> Taken:
-    """What the guests of a node may have."""
+    """Return the CPUs and memory that a node's guests may use in total."""
     own_mib = min(rules.host_memory_mib, node.memory_mib)
     return Taken(
         node.cpus * rules.cpus_per_mille // 1000,
@@ -241,8 +244,9 @@ def most_of(rules: PlacementRules, node: NodeRecord) -> Taken:
 
 
 def _files(state: ClusterState, node: str, vm: VmRecord, brings: int) -> tuple[int, int]:
-    """How much of a node's disk the files will take that are on their way there, and those of a VM
-    beyond that, in MiB. An image that several VMs wait for comes once.
+    """Return the MiB of files already bound for `node`, and the additional MiB that `vm` needs.
+
+    An image that several VMs wait for is counted once.
     """
     images: dict[str, int] = {}
     moved = 0
@@ -252,16 +256,20 @@ def _files(state: ClusterState, node: str, vm: VmRecord, brings: int) -> tuple[i
             moved += _to_move(state, node, other)
     for uuid in state.holdings.get(node, ()):
         other = state.vms[uuid]
-        if uuid != vm.uuid and (one := other.standby_on(node)) is not None and not one.is_whole:
+        if (
+            uuid != vm.uuid
+            and (replica := other.standby_on(node)) is not None
+            and not replica.is_whole
+        ):
             images |= _missing_images(state, node, other)
-            moved += one.size_bytes
+            moved += replica.size_bytes
     own = _missing_images(state, node, vm)
     more = sum(size for sha256, size in own.items() if sha256 not in images)
     return _mib(sum(images.values()) + moved), _mib(more + brings + _to_move(state, node, vm))
 
 
 def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, int]:
-    """The size in bytes of each content that a VM needs and a node lacks."""
+    """Return the size in bytes, by SHA-256, of each image that the VM needs and `node` lacks."""
     found = ((sha256, state.images.get(key)) for key, sha256 in vm.images)
     return {
         sha256: image.size_bytes
@@ -271,11 +279,11 @@ def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, i
 
 
 def _to_move(state: ClusterState, node: str, vm: VmRecord) -> int:
-    """How many bytes of a VM that moves are still to come, as far as its source has said."""
-    one = None if vm.moving is UNSET else state.operations.get(vm.moving)
-    if one is None or one.target != node or vm.node == node:
+    """Return the bytes that a migration still has to send to `node`, as its source reported."""
+    migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
+    if migration is None or migration.target != node or vm.node == node:
         return 0
-    return max(one.progress.bytes_total - one.progress.bytes_done, 0)
+    return max(migration.progress.bytes_total - migration.progress.bytes_done, 0)
 
 
 def _mib(size_bytes: int) -> int:
@@ -283,16 +291,19 @@ def _mib(size_bytes: int) -> int:
 
 
 def set_rules(state: ClusterState, command: c.Command, body: c.SetPlacementRules) -> Step:
-    """Say anew how full nodes may be."""
+    """Replace the cluster's capacity and overcommit rules."""
     return replace(state, placement_rules=body.rules), "placement"
 
 
 def report_room(state: ClusterState, command: c.Command, body: c.ReportRoom) -> Step:
-    """Keep how much of a node's disk is free."""
+    """Record a node's free disk space."""
     return replace(state, rooms=state.rooms.insert(body.room.node, body.room)), body.room.node
 
 
 def itself(state: ClusterState, command: c.Command, body: c.ReportRoom) -> None:
-    """:raises Refused: PERMISSION_DENIED for the disk of another node."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED for a report about another node's disk.
+    """
     if body.room.node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own disk")

@@ -1,4 +1,4 @@
-"""Nodes whose clock is wrong. A guest that migrates to such a node would get the wrong time."""
+"""Records the nodes whose clock is wrong. A guest that migrates there would get the wrong time."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def report(
 
 
 def why_clock_wrong(state: ClusterState, node: str) -> str:
-    """That a node's clock is wrong, and the remedy; '' if it is not known to be."""
+    """Return a message with the remedy if the node's clock is known to be wrong, or else ''."""
     if node not in state.wrong_clocks:
         return ""
     return (

@@ -1,8 +1,8 @@
-"""The rules for clones: whose disk may be copied, and what its VM may not do meanwhile.
+"""Rules for clones: which VMs can be cloned, and the limits on the source during the copy.
 
-What the source has to keep to is decided here and not by whoever copies, so that it also holds
-over a crash in the middle of the copy. It stays on its node, with the disks and the snapshots that
-it has. For a plain copy of its file it also stays off; with `cloning` its guest is free.
+The limits are enforced here, not by the node that copies, so that they survive a crash during the
+copy. The source must stay on its node and keep its disks and snapshots. For a plain file copy the
+source must also stay off. If the clone has `cloning` set, the source's guest may run.
 """
 
 from __future__ import annotations
@@ -35,15 +35,17 @@ def _why_no_disk(source: VmRecord) -> str:
 
 
 def why_not_as(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
-    """Why the disks of a VM cannot be copied in this way as things are; '' where they can."""
+    """Return why the source's disks cannot be copied as `cloning` specifies, or '' if they can."""
     if reason := _why_no_disk(source) or ("" if cloning.snapshot else why_saved(source)):
         return reason
     if source.reverting_to is not None:
         return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
-    states = {one.name: one.state for one in source.kept_snapshots}
-    for name, one in states.items():
-        if one in {SnapshotState.CREATING, SnapshotState.DELETING}:
-            return f"snapshot {name} of VM {source.name} is {one}: wait until that is done"
+    states = {snapshot.name: snapshot.state for snapshot in source.kept_snapshots}
+    for name, snapshot_state in states.items():
+        if snapshot_state in {SnapshotState.CREATING, SnapshotState.DELETING}:
+            return (
+                f"snapshot {name} of VM {source.name} is {snapshot_state}: wait until that is done"
+            )
     if cloning.snapshot and states.get(cloning.snapshot) is not SnapshotState.READY:
         return f"VM {source.name} has no snapshot {cloning.snapshot} that is ready"
     has = {disk.volume for disk in source.spec.disks}
@@ -56,7 +58,7 @@ def why_not_as(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
 
 
 def why_not_cloned(source: VmRecord) -> str:
-    """Why the root disk of a VM is not all of it, or not at rest; '' where it is."""
+    """Return why the root disk is in use or does not hold the complete VM, or '' otherwise."""
     if reason := _why_no_disk(source):
         return reason
     if source.state not in OFF:
@@ -75,7 +77,7 @@ def why_not_cloned(source: VmRecord) -> str:
 
 
 def why_saved(vm: VmRecord) -> str:
-    """Why a VM's disk says nothing by itself as things are; '' where it does."""
+    """Return a reason if the VM's disk is incomplete without its saved memory, or else ''."""
     if vm.report.saved is not True:
         return ""
     return (
@@ -85,15 +87,15 @@ def why_saved(vm: VmRecord) -> str:
 
 
 def why_not_copied(source: VmRecord) -> str:
-    """As why_not_cloned, for a copy of the disk's file as it is."""
+    """Like `why_not_cloned`, for a plain copy of the disk file."""
     return why_not_cloned(source) or why_not_plain(source)
 
 
 def why_not_plain(source: VmRecord) -> str:
-    """Why the file of a VM's disk holds more than the disk; '' where it does not."""
+    """Return a reason if the VM's disk file also contains snapshots, or else ''."""
     if not source.kept_snapshots:
         return ""
-    names = ", ".join(one.name for one in source.kept_snapshots)
+    names = ", ".join(snapshot.name for snapshot in source.kept_snapshots)
     return (
         f"VM {source.name} has the snapshots {names}, which lie in its disk and would be "
         "copied with it: delete them first"
@@ -101,11 +103,11 @@ def why_not_plain(source: VmRecord) -> str:
 
 
 def copies_of(state: ClusterState, source: VmRecord, *, plain: bool = False) -> list[str]:
-    """The names of the clones for which the disk of `source` is needed as it is.
+    """Return the names of the clones that are still copying the disk of `source`.
 
-    One that failed is not among them: it must not keep its source off for ever.
+    Failed clones are excluded, so that they do not keep the source off forever.
 
-    :param plain: only those that need its guest to be off.
+    :param plain: include only clones that require the source's guest to be off.
     """
     made_from = [state.vms[uuid] for uuid, other in state.clones.items() if other == source.uuid]
     made_from = [vm for vm in made_from if not plain or vm.cloning is UNSET]
@@ -115,7 +117,7 @@ def copies_of(state: ClusterState, source: VmRecord, *, plain: bool = False) -> 
 
 
 def why_left_alone(state: ClusterState, source: VmRecord, *, plain: bool = False) -> str:
-    """Why a VM may not grow or go away now, or with `plain`, start; '' where it may."""
+    """Return why a clone blocks growing or removing the VM (with `plain`: starting it), or ''."""
     names = copies_of(state, source, plain=plain)
     if not names:
         return ""
@@ -126,7 +128,9 @@ def why_left_alone(state: ClusterState, source: VmRecord, *, plain: bool = False
 
 
 def why_unchanged(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
-    """Why a change has to wait for a copy, of this VM or for it; '' where it need not."""
+    """Return why a change must wait for a clone's copy, from or to this VM, or '' if it need
+    not.
+    """
     if body.spec.disks != vm.spec.disks and vm.cloning is not UNSET and vm.cloning.volumes:
         return f"the volumes of VM {vm.name} are not copied yet: wait until they are, or delete it"
     if body.disk_bytes or (body.spec.disks != vm.spec.disks and is_read(state, vm)):
@@ -135,24 +139,31 @@ def why_unchanged(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
 
 
 def is_read(state: ClusterState, source: VmRecord) -> bool:
-    """Whether a clone with `cloning` needs a VM's volumes and snapshots as they are."""
+    """Return whether a clone with `cloning` needs the VM's volumes and snapshots unchanged."""
     return copies_of(state, source) != copies_of(state, source, plain=True)
 
 
 def check_not_read(state: ClusterState, source: VmRecord) -> None:
-    """:raises Refused: FAILED_PRECONDITION while that is so."""
+    """Check that no clone is reading the VM's volumes and snapshots.
+
+    :raises Refused: FAILED_PRECONDITION while `is_read` is true.
+    """
     if is_read(state, source):
         check_not_copied(state, source)
 
 
 def awaits_copy(state: ClusterState, volume: str) -> bool:
-    """Whether a volume gets its file from the clone that has it, and is not to be made empty."""
+    """Return whether a clone will copy the volume's file, so it must not be created empty."""
     clones = (state.vms[uuid].cloning for uuid in state.clones)
-    return any(one is not UNSET and volume in one.volumes for one in clones)
+    return any(cloning is not UNSET and volume in cloning.volumes for cloning in clones)
 
 
 def check_source(state: ClusterState, clone: VmRecord) -> None:
-    """Judge a new VM that is a clone. :raises Refused: CONFLICT where its source has moved."""
+    """Validate the source of a new VM that is a clone.
+
+    :raises Refused: CONFLICT if the source was deleted or changed meanwhile, and
+        FAILED_PRECONDITION if the source is on another node.
+    """
     if clone.clone_of is UNSET:
         return
     source = state.vms.get(clone.clone_of)
@@ -170,21 +181,25 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
 
 
 def check_not_copied(state: ClusterState, vm: VmRecord) -> None:
-    """:raises Refused: FAILED_PRECONDITION while the VM's disk is being copied."""
+    """Check that no clone is copying the VM's disk.
+
+    :raises Refused: FAILED_PRECONDITION during such a copy.
+    """
     if reason := why_left_alone(state, vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
 
 
 def made(state: ClusterState, command: c.Command, body: c.CloneMade) -> tuple[ClusterState, str]:
-    """Take note that a clone has its disk; its source is free again."""
+    """Record that a clone has its disks, which lifts the limits on its source."""
     vm = permits.known(state, body.uuid)
     state = with_copies(state, vm, deleting=False)
     return vm_table.put(state, replace(vm, clone_of=UNSET, cloning=UNSET)), vm.uuid
 
 
 def with_copies(state: ClusterState, clone: VmRecord, *, deleting: bool) -> ClusterState:
-    """The state in which the volumes that were to be copied for a clone are their node's to look
-    at, or to remove: a clone that was never made leaves no empty ones behind.
+    """Return the state in which the clone's volumes are reconciled again, or deleted.
+
+    Deleting them ensures that an unfinished clone leaves no empty volumes behind.
     """
     volumes = state.volumes
     for name in () if clone.cloning is UNSET else clone.cloning.volumes:

@@ -1,7 +1,7 @@
-"""ClusterState: the replicated state as persistent (structure-sharing) maps.
+"""`ClusterState`: the replicated state, stored in persistent (structure-sharing) maps.
 
-Every version stays valid while the next is made from it, so readers and snapshots never wait
-for writers. Maps have no order of their own: whoever lists, sorts.
+Each version stays valid while the next is derived from it, so readers and snapshots never wait for
+writers. The maps are unordered: code that lists records must sort them.
 """
 
 from __future__ import annotations
@@ -35,36 +35,43 @@ from blixard.state.loads import Load
 from blixard.state.vm_writes import VmWrites
 
 LEVEL_BEFORE_MEMBERS = 2
-"""What commands are written in where the log does not say it."""
+"""The feature level of a cluster whose log does not record a level."""
 
 
 class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
-    """All tables. `clock_ms` is the time of the newest command, and does not go back by less than
-    clocks may differ; before CLOCKS_LEVEL it was the greatest one and never went back.
+    """All tables of the replicated state.
 
-    `age_ms` is how long this state has been there since CLOCKS_LEVEL, by clocks that nobody sets:
-    never more than the time that has passed. `forgotten_age_ms` is how old it was when the newest
-    result was recorded that is forgotten.
+    `clock_ms` is the time of the newest command. It goes backwards only by more than the allowed
+    clock skew. Before CLOCKS_LEVEL it was the greatest time seen and never went backwards.
 
-    `evicted_ms` is not older than any result that was forgotten, 0 where none was; UNSET in the
-    state of a log that only has commands of level 1.
-    `vm_names`, `residents` (UUIDs of the VMs of each node), `macs` (see :mod:`blixard.state.macs`),
-    `addresses` (see :mod:`blixard.state.addresses`), `clones` (UUID of a VM whose disk is not
-    copied yet -> UUID of the VM it is copied from), `loads` (what guests take of each node),
-    `holdings` (UUIDs of the VMs of which each node keeps a standby copy),
-    `fullness` (see :mod:`blixard.state.fullness`) and `groups` (see :mod:`blixard.state.groups`)
-    are indexes, made anew from a snapshot; :mod:`blixard.state.vm_table` keeps them, and
-    `vm_writes`, which no snapshot has.
+    `age_ms` is the state's age since CLOCKS_LEVEL, measured on monotonic clocks. It never exceeds
+    the time that has really passed. `forgotten_age_ms` is the age at which the newest evicted
+    request result was recorded.
 
-    `level` is what commands are written in. `members` are those that should be in the log's
-    configuration, by name; empty in the state of a log that began before there were any, until
-    its node has admitted itself. `removed_members` are the numbers of those that were, never to
-    be heard again.
+    `evicted_ms` is at least the time of every evicted result, or 0 if none was evicted. It is UNSET
+    if the log contains only commands of level 1.
 
-    `launches` are by ``IMAGE@NODE``: see :mod:`blixard.state.launches`. `operations` are by id,
-    `platforms` by number; these stay. `rooms` and `cordons` are by node, `old_disks` by id.
-    `wrong_clocks` are the nodes that have reported their clock to be wrong.
-    `schedules` of backups are by name, their `runs` by the UUID of the VM.
+    :mod:`blixard.state.vm_table` maintains `vm_writes`, which is not in snapshots, and these
+        indexes, which are rebuilt when a snapshot is loaded:
+
+    - `vm_names`: the UUID of each VM by name.
+    - `residents`: the UUIDs of each node's VMs.
+    - `holdings`: the UUIDs of the VMs that have a replica on each node.
+    - `clones`: the UUID of a clone whose disk is not copied yet -> the UUID of its source.
+    - `loads`: the CPUs and memory that guests use on each node.
+    - `macs`: see :mod:`blixard.state.macs`.
+    - `addresses`: see :mod:`blixard.state.addresses`.
+    - `fullness`: see :mod:`blixard.state.fullness`.
+    - `groups`: see :mod:`blixard.state.groups`.
+
+    `level` is the active feature level, in which commands are written. `members` is the desired
+    Raft membership, by name. It is empty for a log that predates memberships, until the log's node
+    has admitted itself. `removed_members` holds the IDs of former members, which are refused
+    permanently. `wrong_clocks` holds the nodes that have reported a wrong clock.
+
+    Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.launches`);
+    `operations` and `old_disks` by ID; `platforms`, which are never removed, by number; `rooms`
+    (free disk space) and `cordons` by node; backup `schedules` by name; their `runs` by VM UUID.
     """
 
     cluster_id: str = ""
@@ -110,44 +117,46 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def platform(self) -> Platform | None:
-        """The one that new VMs get; None before the first VM that needs one."""
+        """The CPU baseline for new VMs, or None until the first VM needs a baseline."""
         return self.platforms.get(max(self.platforms, default=0))
 
     def vm(self, name: str) -> VmRecord | None:
-        """The VM of that name; `vms` itself is keyed by UUID."""
+        """Return the VM with that name. The `vms` table itself is keyed by UUID."""
         uuid = self.vm_names.get(name)
         return None if uuid is None else self.vms.get(uuid)
 
     def vms_seen(self) -> Iterable[VmRecord]:
-        """The VMs that whoever looks at this state may see: all of them."""
+        """Return the VMs that are visible in this state. Only a scoped state hides any."""
         return self.vms.values()
 
     def vms_on(self, node: str) -> list[VmRecord]:
-        """The VMs of a node. Does not look at those of others, which may be very many."""
+        """Return the VMs of a node, without scanning the VMs of other nodes."""
         return [self.vms[uuid] for uuid in self.residents.get(node, ())]
 
     def vm_of_mac(self, mac: str) -> VmRecord | None:
-        """The VM that has an interface with this MAC."""
+        """Return the VM that has an interface with this MAC address."""
         uuids = self.macs.get(mac)
         return None if uuids is None else self.vms.get(uuids[0])
 
     def vm_of_address(self, address: str) -> VmRecord | None:
-        """The VM that has this address on network nat; of several, any."""
+        """Return the VM with this address on the `nat` network; any of them if there are
+        several.
+        """
         uuids = self.addresses.get(address)
         return None if uuids is None else self.vms.get(uuids[0])
 
     def vms_sorted(self) -> list[VmRecord]:
-        """All VMs by name."""
+        """Return the visible VMs, sorted by name."""
         return sorted(self.vms_seen(), key=lambda vm: vm.name)
 
     def images_sorted(self) -> list[ImageRecord]:
-        """All images by name, then age, then version."""
+        """Return all images, sorted by name, creation time and version."""
         return sorted(
             self.images.values(), key=lambda image: (image.name, image.created_at_ms, image.version)
         )
 
     def newest_image(self, name: str, owners: Collection[str] = ()) -> ImageRecord | None:
-        """The image of that name which was recorded last; of these tenants' where there are any."""
+        """Return the most recently recorded image with that name, limited to `owners` if given."""
         versions = [
             image
             for image in self.images_sorted()
@@ -156,26 +165,26 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return versions[-1] if versions else None
 
     def image_by_content(self, sha256: str) -> ImageRecord | None:
-        """The oldest record of that content."""
+        """Return the oldest image record with that SHA-256."""
         found = self.images_of_content(sha256)
         return found[0] if found else None
 
     def images_of_content(self, sha256: str) -> list[ImageRecord]:
-        """The records of that content, the oldest first."""
+        """Return the image records with that SHA-256, oldest first."""
         return [image for image in self.images_sorted() if image.sha256 == sha256]
 
     def secret_keys(self) -> frozenset[str]:
-        """Ids of the keys under which secrets are sealed."""
+        """Return the IDs of the keys that the stored secrets are sealed with."""
         sealed = (vm.sealed_user_data for vm in self.vms.values())
-        return frozenset(one.key_id for one in sealed if one is not msgspec.UNSET)
+        return frozenset(secret.key_id for secret in sealed if secret is not msgspec.UNSET)
 
     def users_of(self, sha256: str) -> list[VmRecord]:
-        """VMs that need that content, see VmRecord.images, by name."""
-        found = [vm for vm in self.vms_seen() if any(sha256 == one for _, one in vm.images)]
+        """Return the VMs that need the image content (see `VmRecord.images`), sorted by name."""
+        found = [vm for vm in self.vms_seen() if any(sha256 == needed for _, needed in vm.images)]
         return sorted(found, key=lambda vm: vm.name)
 
     def volume_holders(self) -> dict[str, VmRecord]:
-        """The VM that has each attached volume, or whose guest may still hold it, by its name."""
+        """Return the VM that holds each attached or still detaching volume, by volume name."""
         found = {disk.volume: vm for vm in self.vms.values() for disk in vm.spec.disks}
         for vm in self.vms.values():
             if vm.detaching is not msgspec.UNSET:
@@ -183,25 +192,27 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return found
 
     def volume_holder(self, name: str) -> VmRecord | None:
-        """The VM that has a volume, or whose guest may still hold it."""
+        """Return the VM that the volume is attached to or still detaching from."""
         return self.volume_holders().get(name)
 
     def volumes_sorted(self) -> list[VolumeRecord]:
-        """All volumes by name."""
+        """Return all volumes, sorted by name."""
         return sorted(self.volumes.values(), key=lambda volume: volume.name)
 
     def operations_sorted(self) -> list[OperationRecord]:
-        """All operations, the oldest first."""
-        return sorted(self.operations.values(), key=lambda one: (one.created_at_ms, one.id))
+        """Return all operations, oldest first."""
+        return sorted(
+            self.operations.values(), key=lambda operation: (operation.created_at_ms, operation.id)
+        )
 
     def members_sorted(self) -> list[MemberRecord]:
-        """All members by name."""
+        """Return all members, sorted by name."""
         return sorted(self.members.values(), key=lambda member: member.name)
 
     def member_of(self, number: int) -> MemberRecord | None:
-        """The member with that number."""
-        return next((one for one in self.members.values() if one.id == number), None)
+        """Return the member with that ID."""
+        return next((member for member in self.members.values() if member.id == number), None)
 
     def voters(self) -> list[MemberRecord]:
-        """The members that are to have a vote, by name."""
-        return [one for one in self.members_sorted() if one.role is MemberRole.VOTER]
+        """Return the members whose desired role is voter, sorted by name."""
+        return [member for member in self.members_sorted() if member.role is MemberRole.VOTER]

@@ -1,4 +1,4 @@
-"""The snapshot codec: the whole state as bytes, equal for equal states."""
+"""Encodes and decodes snapshots of the state. Equal states produce equal bytes."""
 
 from __future__ import annotations
 
@@ -40,9 +40,10 @@ PIECE_RECORDS = 100
 
 
 class Snapshot(Value, frozen=True):
-    """Every table, sorted by key; results in the order they were recorded.
+    """All tables, sorted by key. Results are in the order in which they were recorded.
 
-    Tables that came later are UNSET where empty: a state without them keeps its bytes.
+    Tables that were added in later versions are UNSET when empty, so that the encoding of a state
+    without them does not change.
     """
 
     format: int
@@ -89,19 +90,18 @@ _record_decoders: dict[str, msgspec.msgpack.Decoder[Any]] = {
     "volumes": msgspec.msgpack.Decoder(VolumeRecord),
     "runs": msgspec.msgpack.Decoder(RunRecord),
 }
-"""The tables that grow with the cluster's use."""
+"""Decoders for single records of the tables that can grow large."""
 
 
 def encode(state: ClusterState) -> bytes:
-    """The snapshot of a state (msgpack)."""
+    """Return the snapshot of a state, encoded as msgpack."""
     return b"".join(pieces(state))
 
 
 def pieces(state: ClusterState) -> Iterator[bytes]:
-    """`encode`, in pieces that are made as they are asked for.
+    """Yield the same bytes as `encode`, in lazily encoded pieces.
 
-    The encoder lets no other thread work while it encodes: a hundred thousand records at once would
-    hold up heartbeats.
+    The encoder holds the GIL, so encoding 100,000 records in one call would delay heartbeats.
     """
     yield from _in_pieces(
         Snapshot(
@@ -119,35 +119,35 @@ def pieces(state: ClusterState) -> Iterator[bytes]:
             level=UNSET if state.level == LEVEL_BEFORE_MEMBERS else state.level,
             members=state.members_sorted() or UNSET,
             removed_members=sorted(state.removed_members) or UNSET,
-            enrolments=sorted(state.enrolments.values(), key=lambda one: one.id) or UNSET,
-            policies=sorted(state.policies.values(), key=lambda one: one.name) or UNSET,
-            quotas=sorted(state.quotas.values(), key=lambda one: one.tenant) or UNSET,
-            launches=sorted(state.launches.values(), key=lambda one: one.key) or UNSET,
+            enrolments=sorted(state.enrolments.values(), key=lambda record: record.id) or UNSET,
+            policies=sorted(state.policies.values(), key=lambda record: record.name) or UNSET,
+            quotas=sorted(state.quotas.values(), key=lambda record: record.tenant) or UNSET,
+            launches=sorted(state.launches.values(), key=lambda record: record.key) or UNSET,
             image_rules=UNSET if state.image_rules == ImageRules() else state.image_rules,
             age_ms=state.age_ms or UNSET,
             forgotten_age_ms=state.forgotten_age_ms or UNSET,
-            platforms=sorted(state.platforms.values(), key=lambda one: one.number) or UNSET,
-            operations=sorted(state.operations.values(), key=lambda one: one.id) or UNSET,
+            platforms=sorted(state.platforms.values(), key=lambda record: record.number) or UNSET,
+            operations=sorted(state.operations.values(), key=lambda record: record.id) or UNSET,
             placement_rules=(
                 UNSET if state.placement_rules == PlacementRules() else state.placement_rules
             ),
-            rooms=sorted(state.rooms.values(), key=lambda one: one.node) or UNSET,
-            cordons=sorted(state.cordons.values(), key=lambda one: one.node) or UNSET,
+            rooms=sorted(state.rooms.values(), key=lambda record: record.node) or UNSET,
+            cordons=sorted(state.cordons.values(), key=lambda record: record.node) or UNSET,
             wrong_clocks=sorted(state.wrong_clocks) or UNSET,
-            old_disks=sorted(state.old_disks.values(), key=lambda one: one.id) or UNSET,
-            schedules=sorted(state.schedules.values(), key=lambda one: one.name) or UNSET,
+            old_disks=sorted(state.old_disks.values(), key=lambda record: record.id) or UNSET,
+            schedules=sorted(state.schedules.values(), key=lambda record: record.name) or UNSET,
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
         )
     )
 
 
 def _one_by_one(records: Iterable[T]) -> list[T]:
-    """``list(records)``, which lets other threads work between them: list() would not."""
+    """Return ``list(records)``, but let other threads run between items, unlike ``list()``."""
     return [record for record in records]  # noqa: C416
 
 
 def _in_pieces(snapshot: Snapshot) -> Iterator[bytes]:
-    """What the encoder makes of ``snapshot``, its tables some records at a time."""
+    """Yield the msgpack encoding of ``snapshot``, PIECE_RECORDS records at a time."""
     fields = [
         (name, value)
         for name in Snapshot.__struct_fields__
@@ -168,7 +168,7 @@ def _in_pieces(snapshot: Snapshot) -> Iterator[bytes]:
 
 
 def _head(short: int, tag: int, count: int) -> bytes:
-    """What msgpack writes before the items of an array or a map."""
+    """Return the msgpack header of an array or map with `count` items."""
     if count < 16:
         return bytes((short | count,))
     if count < 1 << 16:
@@ -177,9 +177,9 @@ def _head(short: int, tag: int, count: int) -> bytes:
 
 
 def decode(data: bytes) -> ClusterState:
-    """The state of a snapshot. Takes seconds for a large one, in which other threads can work.
+    """Decode a snapshot. A large snapshot takes seconds, during which other threads can run.
 
-    :raises ValueError: for bytes that are no snapshot, or one of a newer format.
+    :raises ValueError: if the bytes are not a snapshot, or have a newer format or feature level.
     """
     snapshot = _out_of_pieces(data)
     if snapshot.format != FORMAT:
@@ -201,28 +201,28 @@ def decode(data: bytes) -> ClusterState:
         level=level,
         members=HashTrieMap({member.name: member for member in snapshot.members or ()}),
         removed_members=HashTrieSet(snapshot.removed_members or ()),
-        enrolments=HashTrieMap({one.id: one for one in snapshot.enrolments or ()}),
-        policies=HashTrieMap({one.name: one for one in snapshot.policies or ()}),
-        quotas=HashTrieMap({one.tenant: one for one in snapshot.quotas or ()}),
-        launches=HashTrieMap({one.key: one for one in snapshot.launches or ()}),
+        enrolments=HashTrieMap({record.id: record for record in snapshot.enrolments or ()}),
+        policies=HashTrieMap({record.name: record for record in snapshot.policies or ()}),
+        quotas=HashTrieMap({record.tenant: record for record in snapshot.quotas or ()}),
+        launches=HashTrieMap({record.key: record for record in snapshot.launches or ()}),
         image_rules=ImageRules() if snapshot.image_rules is UNSET else snapshot.image_rules,
         age_ms=snapshot.age_ms or 0,
         forgotten_age_ms=snapshot.forgotten_age_ms or 0,
-        platforms=HashTrieMap({one.number: one for one in snapshot.platforms or ()}),
-        operations=HashTrieMap({one.id: one for one in snapshot.operations or ()}),
+        platforms=HashTrieMap({record.number: record for record in snapshot.platforms or ()}),
+        operations=HashTrieMap({record.id: record for record in snapshot.operations or ()}),
         placement_rules=snapshot.placement_rules or PlacementRules(),
-        rooms=HashTrieMap({one.node: one for one in snapshot.rooms or ()}),
-        cordons=HashTrieMap({one.node: one for one in snapshot.cordons or ()}),
+        rooms=HashTrieMap({record.node: record for record in snapshot.rooms or ()}),
+        cordons=HashTrieMap({record.node: record for record in snapshot.cordons or ()}),
         wrong_clocks=HashTrieSet(snapshot.wrong_clocks or ()),
-        old_disks=HashTrieMap({one.id: one for one in snapshot.old_disks or ()}),
-        schedules=HashTrieMap({one.name: one for one in snapshot.schedules or ()}),
+        old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
+        schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),
         runs=schedules.indexed(snapshot.runs or ()),
     )
     return vm_table.filled(state, snapshot.vms)
 
 
 def _out_of_pieces(data: bytes) -> Snapshot:
-    """What a decoder of `Snapshot` gives, record by record: it would let no other thread work."""
+    """Decode a `Snapshot` record by record, because a single call would block other threads."""
     fields: dict[str, Any] = {}
     for name, encoded in _fields_decoder.decode(data).items():
         if (records := _record_decoders.get(name)) is not None:
@@ -238,5 +238,5 @@ def _out_of_pieces(data: bytes) -> Snapshot:
 
 
 def digest(state: ClusterState) -> str:
-    """A SHA-256 (hex) that is equal exactly for equal states; members compare it."""
+    """Return the state's SHA-256 in hex. Nodes compare digests to check that states are equal."""
     return hashlib.sha256(encode(state)).hexdigest()

@@ -1,6 +1,7 @@
-"""The table of commands: one row for each, read by `apply`, the audit log and who proposes.
+"""The command table, with one row per command type. `apply`, auditing and proposers read it.
 
-A new command is a class and a place in `Body` (:mod:`blixard.model.command`), a rule, and a row.
+To add a command, define its class, add the class to `Body` in :mod:`blixard.model.command`, write
+its rule, and add a row here.
 """
 
 from __future__ import annotations
@@ -51,16 +52,17 @@ from blixard.state.cluster import ClusterState
 
 
 def _any_member(state: ClusterState, command: c.Command, body: object) -> None:
-    """Whoever it is: for a caller, or of itself."""
+    """Allow any node to propose the command, for a caller or on its own behalf."""
 
 
 class Row(NamedTuple):
-    """What there is to know of a command.
+    """The rule, audit description and restrictions of one command type.
 
-    `rule` gives the next state and the key of the record concerned. `about` names that for the
-    audit log, which has no record where it is empty: what a node sees of its guests, or the leader
-    of nodes, is no change by anybody. `details` are the record's fields. `proposer` refuses the
-    nodes that may not propose it. A member from before `level` cannot read it.
+    `rule` returns the next state and the key of the affected record. `about` names the resource for
+    the audit log. If `about` is empty the command is not audited, which suits observations such as
+    a node's reports on its guests or the leader's reports on nodes. `details` returns the audit
+    record's fields. `proposer` refuses nodes that may not propose the command. `level` is the
+    feature level that a node must support to read the command.
     """
 
     rule: Callable[[ClusterState, c.Command, Any], tuple[ClusterState, str]]

@@ -1,7 +1,7 @@
-"""The rules for nodes that take no new VMs, and start none.
+"""Rules for cordoned nodes, which accept no new VMs and start none.
 
-They hold for whoever asks, and are judged before anything is switched off: a guest that is on may
-be restarted, reset and reverted, since it would stay off otherwise.
+The rules apply to every caller and are checked before a guest is stopped. A running guest may still
+be restarted, reset or reverted, because refusing the second half would leave it off.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _ON = frozenset({VmState.RUNNING, VmState.PAUSED})
 
 
 def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> Step:
-    """Have a node take no new VMs, and start none; a person's word outlives a drain."""
+    """Cordon a node. An explicit cordon stays in place even if a drain is cancelled."""
     if body.node not in state.nodes:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
     old = state.cordons.get(body.node)
@@ -43,8 +43,11 @@ def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> Step:
 
 
 def check(state: ClusterState, body: c.Body) -> None:
-    """:raises Refused: FAILED_PRECONDITION for what makes a VM on a cordoned node, or starts one
-    there; of moves see :func:`blixard.state.operations.why_not_moved`.
+    """Check that a command does not create or start a VM on a cordoned node.
+
+    For migrations, see :func:`blixard.state.operations.why_not_moved`.
+
+    :raises Refused: FAILED_PRECONDITION if it does.
     """
     if state.cordons and (reason := why_refused(state, body)):
         field = "on_node" if isinstance(body, c.CreateVm | c.ImportVm) else "name"
@@ -52,7 +55,7 @@ def check(state: ClusterState, body: c.Body) -> None:
 
 
 def why_refused(state: ClusterState, body: c.Body | None) -> str:
-    """Why a cordoned node does not carry a command out, in words; '' where it does."""
+    """Return why a cordon blocks the command, or '' if none does."""
     match body:
         case c.CreateVm() | c.ImportVm():
             return why_cordoned(state, body.vm.node)
@@ -64,7 +67,7 @@ def why_refused(state: ClusterState, body: c.Body | None) -> str:
 
 
 def why_cordoned(state: ClusterState, node: str) -> str:
-    """That a node takes no VMs, in words; '' where it does."""
+    """Return a message if the node is cordoned, or else ''."""
     found = state.cordons.get(node)
     if found is None:
         return ""
@@ -76,7 +79,7 @@ def why_cordoned(state: ClusterState, node: str) -> str:
 
 
 def why_off(state: ClusterState, vm: VmRecord) -> str:
-    """That a VM was shut down for its node, in words; '' where it was not."""
+    """Return a message if a drain of its node shut the VM down, or else ''."""
     cordon = state.cordons.get(vm.node)
     if cordon is None or cordon.stopped is UNSET or vm.uuid not in cordon.stopped:
         return ""
@@ -84,15 +87,16 @@ def why_off(state: ClusterState, vm: VmRecord) -> str:
 
 
 def is_on(vm: VmRecord) -> bool:
-    """Whether its guest is on, or about to be; one that is being shut down is not."""
+    """Return whether the guest is on or about to start. A guest that is shutting down is not on."""
     return vm.report.state in _ON if vm.settled else vm.power is not Power.STOPPED
 
 
 def guests(state: ClusterState, node: str) -> list[VmRecord]:
-    """The VMs of a node whose guests may be there, by name: the host is not to go down under them.
+    """Return the node's VMs whose guests may be running, sorted by name.
 
-    Until an order is carried out nobody knows: one that was to start, and to stop right after, may
-    be on, and so may one that is deleted.
+    The host must not be shut down while any remain. A VM with a pending power change counts,
+    because a start followed at once by a stop may have left the guest running. A VM that is being
+    deleted also counts.
     """
     found = (vm for vm in state.vms_on(node) if _may_be_on(state, vm))
     return sorted(found, key=lambda vm: vm.name)
@@ -103,7 +107,7 @@ def _may_be_on(state: ClusterState, vm: VmRecord) -> bool:
 
 
 def with_stopped(state: ClusterState, vm: VmRecord) -> ClusterState:
-    """The state in which a VM starts again once its node is not cordoned any more."""
+    """Return the state in which the VM is marked to start when its node is uncordoned."""
     old = state.cordons.get(vm.node)
     if old is None:
         raise Refused(Code.CONFLICT, f"node {vm.node} takes VMs again")
@@ -113,7 +117,7 @@ def with_stopped(state: ClusterState, vm: VmRecord) -> ClusterState:
 
 
 def lifted(state: ClusterState, node: str) -> ClusterState:
-    """The state in which a node takes VMs again, and starts those that were shut down for it."""
+    """Return the state with the node uncordoned and the VMs that its drain stopped set to run."""
     old = state.cordons.get(node)
     if old is None:
         return state
@@ -122,8 +126,9 @@ def lifted(state: ClusterState, node: str) -> ClusterState:
 
 
 def with_started(state: ClusterState, node: str, uuids: Collection[str]) -> ClusterState:
-    """The state in which these VMs of a node are ordered on, as they were before somebody shut them
-    down for it; without those that are gone from there, or have had another order since.
+    """Return the state in which the given VMs, which a drain shut down, are set to run again.
+
+    VMs that have left the node, are being deleted or are no longer set to be stopped are skipped.
     """
     for uuid in sorted(uuids):
         vm = state.vms.get(uuid)
@@ -139,7 +144,7 @@ def with_started(state: ClusterState, node: str, uuids: Collection[str]) -> Clus
 def with_power(
     state: ClusterState, vm: VmRecord, power: Power, stop_timeout_seconds: int = 0
 ) -> ClusterState:
-    """The state in which a VM is ordered on or off."""
+    """Return the state with a new desired power state for the VM."""
     new = replace(
         vm,
         power=power,

@@ -1,4 +1,4 @@
-"""The rule for reports of damaged disks, and what the state knows of them."""
+"""The rule for reports of damaged disks, and queries for the recorded damage."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from blixard.state.outcome import Refused
 def report(
     state: ClusterState, command: c.Command, body: ReportDiskDamage
 ) -> tuple[ClusterState, str]:
-    """Record what the VM's node has found, if it still has the permit."""
+    """Record the damage that the VM's node found, if the node still has the run permit."""
     vm = permits.known(state, body.uuid)
     if body.epoch != vm.permit_epoch:
         raise Refused(Code.CONFLICT, f"VM {vm.name} has another permit by now")
@@ -27,13 +27,13 @@ def report(
 
 
 def details(before: ClusterState, command: c.Command, body: ReportDiskDamage) -> tuple[str, ...]:
-    """For the audit log: the damaged disks."""
+    """Return the audit fields: the damaged disks."""
     names = (f"volume/{disk.volume}" if disk.volume else "root" for disk in body.disks)
     return (f"damaged={','.join(names) or 'none'}",)
 
 
 def known_damage(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
-    """The damage to the disks that the VM has now.
+    """Return the recorded damage to the disks that the VM has now.
 
     A detached volume no longer counts, and neither do the disks that a failover is replacing.
     """
@@ -44,10 +44,10 @@ def known_damage(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
 
 
 def described(disks: Iterable[DiskDamageRecord]) -> str:
-    """The damage in words; '' for none."""
+    """Return a description of the damage, or '' if there is none."""
     return "; ".join(f"{damage.disk} {damage.problem}" for damage in disks)
 
 
 def of_volume(vm: VmRecord, volume: str) -> str:
-    """The damage to one volume of a VM in words; '' for none."""
+    """Return a description of the damage to one volume of a VM, or '' if there is none."""
     return described(damage for damage in known_damage(vm) if damage.volume == volume)

@@ -1,4 +1,4 @@
-"""The rules for enrolment tokens: who may make a host a member."""
+"""Rules for enrolment tokens, which allow a host to join the cluster."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Step = tuple[ClusterState, str]
 
 
 def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> Step:
-    """Admit an enrolment token; ids are drawn, so a taken one is somebody else's."""
+    """Add an enrolment token. IDs are random, so an existing ID belongs to another token."""
     enrolment = body.enrolment
     if enrolment.id in state.enrolments:
         raise Refused(
@@ -38,16 +38,16 @@ def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> 
 
 
 def _forget(state: ClusterState, now_ms: int) -> ClusterState:
-    """The state without the tokens that expired long ago, by the proposer's time: as for others."""
+    """Return the state without long-expired tokens. Uses the proposer's time, as for API tokens."""
     enrolments = state.enrolments
-    for one in state.enrolments.values():
-        if one.expires_at_ms <= now_ms - ENDED_KEPT_MS:
-            enrolments = enrolments.remove(one.id)
+    for enrolment in state.enrolments.values():
+        if enrolment.expires_at_ms <= now_ms - ENDED_KEPT_MS:
+            enrolments = enrolments.remove(enrolment.id)
     return replace(state, enrolments=enrolments)
 
 
 def revoke(state: ClusterState, command: c.Command, body: c.RevokeEnrolment) -> Step:
-    """Let nobody join by a token from now on; revoking twice is as good as once."""
+    """Revoke an enrolment token. Idempotent."""
     enrolment = state.enrolments.get(body.id)
     if enrolment is None:
         raise Refused(Code.NOT_FOUND, f"there is no enrolment token {body.id}", field="id")
@@ -55,7 +55,7 @@ def revoke(state: ClusterState, command: c.Command, body: c.RevokeEnrolment) -> 
 
 
 def why_not_used(enrolment: EnrolmentRecord | None, now_ms: int) -> str:
-    """Why a host cannot join by a token now; '' where it can."""
+    """Return why a host cannot join with the token now, or '' if it can."""
     if enrolment is None:
         return "this cluster does not know the enrolment token"
     if enrolment.revoked:
@@ -68,7 +68,7 @@ def why_not_used(enrolment: EnrolmentRecord | None, now_ms: int) -> str:
 
 
 def use(state: ClusterState, token_id: str, role: MemberRole) -> ClusterState:
-    """The state when one more host has joined by a token, as a `role`."""
+    """Return the state after one more host has joined with the token, in the given role."""
     enrolment = state.enrolments.get(token_id)
     if reason := why_not_used(enrolment, state.clock_ms):
         raise Refused(Code.UNAUTHENTICATED, f"{reason}: ask for another one", field="token")

@@ -1,6 +1,6 @@
-"""The rule for forwarded ports: a host's port is one VM's in the whole cluster, as a MAC is.
+"""The rule for port forwarding: each host port belongs to one VM in the whole cluster.
 
-So a VM finds its ports free on whichever node it comes to, and no move has to ask.
+A VM's ports are therefore free on every node, and a migration does not need to check them.
 """
 
 from __future__ import annotations
@@ -15,25 +15,28 @@ from blixard.state.outcome import Refused
 
 
 def ports(nics: Sequence[NicSpec]) -> set[int]:
-    """The host's ports that lead to these interfaces."""
-    return {one.host_port for nic in nics for one in nic.forwards or ()}
+    """Return the host ports that are forwarded to the interfaces."""
+    return {forward.host_port for nic in nics for forward in nic.forwards or ()}
 
 
 def taken(
     state: ClusterState, old: Sequence[NicSpec], new: Sequence[NicSpec]
 ) -> tuple[int, VmRecord] | None:
-    """A port that a VM is to get and another one has, with that VM; None where there is none.
+    """Return a newly requested port that another VM has, with that VM, or None.
 
-    All VMs are gone through, and only for a port that is new.
+    This scans all VMs, but only if `new` has a port that `old` lacks.
     """
     wanted = ports(new) - ports(old)
     others = state.vms.values() if wanted else ()
     found = [(port, vm) for vm in others for port in wanted & ports(vm.spec.nics)]
-    return min(found, key=lambda one: one[0], default=None)
+    return min(found, key=lambda conflict: conflict[0], default=None)
 
 
 def check(state: ClusterState, old: Sequence[NicSpec], new: Sequence[NicSpec]) -> None:
-    """:raises Refused: CONFLICT where another VM got a port since this was decided."""
+    """Check that the new ports are still free.
+
+    :raises Refused: CONFLICT if another VM was given one of the ports meanwhile.
+    """
     if (found := taken(state, old, new)) is not None:
         message = f"another VM was given port {found[0]} meanwhile"
         raise Refused(Code.CONFLICT, message, field="spec.nics")

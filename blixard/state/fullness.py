@@ -1,5 +1,7 @@
-"""How full each node is: an index in one piece of memory, so that the emptiest one of a thousand is
-found without a look at each. Pure.
+"""Index of each node's memory usage.
+
+The index is a single byte string, so the least used of a thousand nodes can be found without
+reading each node's record.
 """
 
 from __future__ import annotations
@@ -13,14 +15,16 @@ from blixard.model.record import NodeRecord
 from blixard.state.loads import NOTHING, Load, Loads
 
 MOST = 255
-"""What is fuller than that is as full."""
+"""The highest percentage that fits in a byte. Higher usage is capped at this value."""
 
 Nodes: TypeAlias = "HashTrieMap[str, NodeRecord]"
 
 
 class Fullness(NamedTuple):
-    """`percent` has a byte for each node, in the order of their names: how much of its memory its
-    VMs take, were they all on. `places` says which byte it is.
+    """The memory usage of all nodes.
+
+    `percent` has one byte per node, in order of node name: the percentage of the node's memory that
+    its VMs would use if all were running. `places` maps a node's name to its byte offset.
     """
 
     places: Mapping[str, int] = {}
@@ -28,14 +32,14 @@ class Fullness(NamedTuple):
 
 
 def index(nodes: Nodes, loads: Loads) -> Fullness:
-    """The index of these nodes."""
+    """Build the index for the given nodes."""
     names = sorted(nodes)
     percent = bytes(_percent(nodes[name], loads.get(name, NOTHING)) for name in names)
     return Fullness({name: place for place, name in enumerate(names)}, percent)
 
 
 def moved(fullness: Fullness, nodes: Nodes, loads: Loads, touched: Iterable[str]) -> Fullness:
-    """The index once these nodes have other loads."""
+    """Return the index after the loads of the `touched` nodes have changed."""
     changed = {}
     for name in touched:
         place = fullness.places.get(name)

@@ -1,4 +1,4 @@
-"""Which nodes have VMs of each placement group: an index, so that a placement looks at few VMs."""
+"""Index of each placement group's VMs by node, so that placement need not scan all VMs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _NONE = PlacementSpec()
 
 
 class Group(NamedTuple):
-    """VMs of one tenant that name the same in the same field of their placement."""
+    """Identifies the VMs of one tenant that list the same name in the same placement field."""
 
     rule: str
     tenant: str
@@ -24,14 +24,14 @@ class Group(NamedTuple):
 
 
 Members: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
-"""Name of a node -> UUIDs of a group's VMs that are there, or on their way there."""
+"""Node name -> UUIDs of the group's VMs that are on the node or migrating to it."""
 Groups: TypeAlias = "HashTrieMap[Group, Members]"
-"""Those that have a VM."""
+"""Contains only groups that have at least one VM."""
 Operations: TypeAlias = Mapping[str, OperationRecord]
 
 
 def of(vm: VmRecord) -> list[Group]:
-    """The groups that a VM is in."""
+    """Return the groups that the VM belongs to."""
     placement = vm.spec.placement
     if placement is _NONE or placement == _NONE:
         return []
@@ -40,13 +40,13 @@ def of(vm: VmRecord) -> list[Group]:
 
 
 def nodes_of(vm: VmRecord, operations: Operations) -> set[str]:
-    """The node that a VM is on and, while it moves, the one that it goes to."""
-    one = None if vm.moving is UNSET else operations.get(vm.moving)
-    return {vm.node} if one is None else {vm.node, one.target}
+    """Return the VM's node and, during a migration, the target node."""
+    migration = None if vm.moving is UNSET else operations.get(vm.moving)
+    return {vm.node} if migration is None else {vm.node, migration.target}
 
 
 def index(vms: Iterable[VmRecord], operations: Operations) -> Groups:
-    """The index of these VMs."""
+    """Build the index for the given VMs."""
     groups: Groups = HashTrieMap()
     for vm in vms:
         groups = moved(groups, None, vm, operations)
@@ -56,7 +56,7 @@ def index(vms: Iterable[VmRecord], operations: Operations) -> Groups:
 def moved(
     groups: Groups, old: VmRecord | None, new: VmRecord | None, operations: Operations
 ) -> Groups:
-    """The index once a VM is as `new`, which was as `old`; None: there is none."""
+    """Return the index after a VM's record changes from `old` to `new`. None means no record."""
     was, now = _places(old, operations), _places(new, operations)
     if was == now:
         return groups

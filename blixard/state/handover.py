@@ -1,7 +1,7 @@
-"""A VM that goes to another tenant, and what goes with it. Pure.
+"""Transfers a VM to another tenant.
 
-Its volumes do, and of its images those of its tenant that no other VM needs: the new tenant would
-not see them otherwise, and the old one has its other VMs made of the rest.
+The VM's volumes are transferred with it. So are the old tenant's images that no other VM needs,
+because the new tenant could not see them otherwise. Images that other VMs need stay.
 """
 
 from __future__ import annotations
@@ -18,15 +18,17 @@ from blixard.state.permits import why_busy
 
 
 def images_with(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, ...]:
-    """The images that go with a VM, by name."""
+    """Return the images that are transferred with the VM, sorted by name."""
     own = [image for image in _images(state, vm) if image.owner == vm.owner != SHARED]
-    others = (one for one in state.vms.values() if one.uuid != vm.uuid) if own else ()
+    others = (
+        (candidate for candidate in state.vms.values() if candidate.uuid != vm.uuid) if own else ()
+    )
     needed = {name for other in others for name, _ in other.images}
     return tuple(image for image in own if image.key not in needed)
 
 
 def images_left(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ImageRecord, ...]:
-    """The images of a VM that its new tenant will not see, by name."""
+    """Return the VM's images that the new tenant will not be able to see, sorted by name."""
     going = {image.key for image in images_with(state, vm)}
     return tuple(
         image
@@ -36,7 +38,7 @@ def images_left(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ImageRe
 
 
 def why_not(state: ClusterState, vm: VmRecord) -> str:
-    """Why a VM, as it is to be from now on, cannot go to another tenant; '' where it can."""
+    """Return why the VM, given as its updated record, cannot be transferred, or '' if it can."""
     if reason := why_busy(state, vm):
         return reason
     if vm.detaching is UNSET:
@@ -49,7 +51,9 @@ def why_not(state: ClusterState, vm: VmRecord) -> str:
 
 
 def moved(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterState, VmRecord]:
-    """The VM as its new tenant has it, which is yet to be put into the state, and the rest there.
+    """Transfer the VM's volumes and images to `tenant`, and return the state and the VM's record.
+
+    The caller must store the returned record.
 
     :raises Refused: FAILED_PRECONDITION, see `why_not`.
     """

@@ -1,4 +1,4 @@
-"""Of which VMs each node keeps a standby copy: an index, so that nobody looks at all VMs."""
+"""Index of the VMs that have a replica on each node, to avoid scanning all VMs."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from rpds import HashTrieMap, HashTrieSet
 from blixard.model.record import VmRecord
 
 Holdings: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
-"""Name of a node -> UUIDs of those VMs; nodes without any are left out."""
+"""Node name -> UUIDs of the VMs with a replica on the node. Nodes without replicas are omitted."""
 
 
 def index(vms: Iterable[VmRecord]) -> Holdings:
-    """The index of these VMs."""
+    """Build the index for the given VMs."""
     by_node: dict[str, list[str]] = defaultdict(list)
     for vm in vms:
-        for one in vm.kept_standbys:
-            by_node[one.node].append(vm.uuid)
+        for replica in vm.kept_standbys:
+            by_node[replica.node].append(vm.uuid)
     return HashTrieMap({node: HashTrieSet(uuids) for node, uuids in by_node.items()})
 
 
 def moved(holdings: Holdings, uuid: str, old: VmRecord | None, new: VmRecord | None) -> Holdings:
-    """The index once a VM is as in `new`; the very same one where it has the holders it had."""
+    """Return the index after a VM changes; the same object if its replica nodes are unchanged."""
     had, has = _holders(old), _holders(new)
     for node in had - has:
         left = holdings[node].remove(uuid)
@@ -35,4 +35,4 @@ def moved(holdings: Holdings, uuid: str, old: VmRecord | None, new: VmRecord | N
 
 
 def _holders(vm: VmRecord | None) -> set[str]:
-    return set() if vm is None else {one.node for one in vm.kept_standbys}
+    return set() if vm is None else {replica.node for replica in vm.kept_standbys}

@@ -1,7 +1,7 @@
-"""Which nodes have an image. The answer depends on the content, never on one of its names.
+"""Finds the nodes that have an image. The answer depends on the content, never on one name.
 
-A node stores each content once. A name that is added later lists only the node that imported it,
-so the record of a single name can miss nodes that have the bytes.
+A node stores each content once. A name that is added later lists only the node that imported it, so
+the record of a single name can miss nodes that have the bytes.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from blixard.state.replicas import names_of
 
 
 def sources(records: Iterable[ImageRecord]) -> frozenset[str]:
-    """The nodes that have a sound copy of the content that these records name."""
+    """Return the nodes with an undamaged replica of the content that the records name."""
     return frozenset(node for image in records for node in image.sources)
 
 
 def sources_of(state: ClusterState, sha256: str) -> frozenset[str]:
-    """The nodes that have a sound copy of a content."""
+    """Return the nodes with an undamaged replica of the content."""
     return sources(names_of(state, sha256))
 
 
 def holders_of(state: ClusterState, sha256: str) -> frozenset[str]:
-    """The nodes that have a copy of a content, including those whose copy is damaged."""
+    """Return the nodes with a replica of the content, including damaged replicas."""
     return frozenset(node for image in names_of(state, sha256) for node in image.holders)
 
 

@@ -1,4 +1,4 @@
-"""The rules for images."""
+"""Rules for adding and deleting image records, and for reports of damaged image replicas."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from blixard.state.witnesses import witnessed
 
 
 def its_holder(state: ClusterState, command: c.Command, body: c.PutImage | c.ImportVm) -> None:
-    """:raises Refused: PERMISSION_DENIED where the image is said to be on other nodes too."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the record claims a replica on another node.
+    """
     if set(body.image.holders) - {command.proposer}:
         raise Refused(Code.PERMISSION_DENIED, "a node reports only what it holds itself")
 
@@ -23,13 +26,16 @@ def its_holder(state: ClusterState, command: c.Command, body: c.PutImage | c.Imp
 def holder(
     state: ClusterState, command: c.Command, body: c.ReportImage | c.HoldImage | c.DropReplica
 ) -> None:
-    """:raises Refused: PERMISSION_DENIED where the copy is another node's."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the replica is on another node.
+    """
     if body.node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, "a node reports only what it holds itself")
 
 
 def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[ClusterState, str]:
-    """Record an image. A (name, version) never changes its content; holders add up."""
+    """Record an image. The content of a (name, version) never changes; replica nodes are merged."""
     image = body.image
     old = state.images.get(image.key)
     if old is None:
@@ -37,7 +43,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
             _check_free(state, image)
         created_at_ms = _date(state, command, image.name)
         image = replace(image, created_at_ms=created_at_ms, tenant=stored(image.owner))
-        image = replace(image, witnesses=UNSET)  # nobody speaks for others
+        image = replace(image, witnesses=UNSET)  # A node cannot vouch for other nodes.
     elif body.owner is not UNSET and body.owner != old.owner:
         raise Refused(
             Code.ALREADY_EXISTS,
@@ -65,8 +71,10 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
 
 
 def _date(state: ClusterState, command: c.Command, name: str) -> int:
-    """When a new image counts as recorded: what was recorded last is the newest of its name, also
-    after one that a wrong clock has dated.
+    """Return the creation time for a new image.
+
+    The image recorded last must be the newest of its name, even if a wrong clock dated an earlier
+    version in the future.
     """
     newest = state.newest_image(name) if command.level >= c.CLOCKS_LEVEL else None
     if newest is None or newest.created_at_ms <= state.clock_ms:
@@ -75,31 +83,36 @@ def _date(state: ClusterState, command: c.Command, name: str) -> int:
 
 
 def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[ClusterState, str]:
-    """Forget an image, unless a VM shows its name, or needs its content, which has no other."""
+    """Remove an image record, unless a VM refers to its name or needs its otherwise unnamed
+    content.
+    """
     key = f"{body.name}:{body.version}"
     image = state.images.get(key)
     if image is None:
         raise Refused(Code.NOT_FOUND, f"there is no image {key}", field="name")
     names = [other for other in state.images.values() if other.sha256 == image.sha256]
     users = state.users_of(image.sha256)
-    if len(names) > 1:  # the content stays: it is the name that they may need
+    if len(names) > 1:  # The content stays, so only VMs that use this name matter.
         named = command.level >= c.IMAGE_NAMES_LEVEL
         users = [vm for vm in users if named and (key, image.sha256) in vm.images]
     if users:
-        # Who may delete the image need not know of other tenants' VMs on the same content.
+        # A caller who may delete the image must not learn of other tenants' VMs on the same
+        # content.
         known = [vm for vm in users if image.owner in {vm.owner, SHARED}]
-        told = [vm.name for vm in known]
-        listed = ", ".join(told[:5]) + (" ..." if len(told) > 5 else "") or "another tenant's"
+        vm_names = [vm.name for vm in known]
+        listed = (
+            ", ".join(vm_names[:5]) + (" ..." if len(vm_names) > 5 else "") or "another tenant's"
+        )
         count = len(known if command.level >= c.QUIET_LEVEL else users)
         if not count:
             raise Refused(
                 Code.FAILED_PRECONDITION, f"the content of image {key} is in use", field="name"
             )
         held = [
-            f"{vm.name}/{one.name}"
+            f"{vm.name}/{snapshot.name}"
             for vm in known
-            for one in vm.kept_snapshots
-            if one.disc_sha256 == image.sha256 or image.sha256 in (one.drivers or ())
+            for snapshot in vm.kept_snapshots
+            if snapshot.disc_sha256 == image.sha256 or image.sha256 in (snapshot.drivers or ())
         ]
         snapshots = f" and delete the snapshots with it ({', '.join(held[:5])})" if held else ""
         raise Refused(
@@ -112,8 +125,10 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
 
 
 def _check_free(state: ClusterState, image: ImageRecord) -> None:
-    """Whether a name is free for a content. A VM may show it though there is no such image: logs of
-    older levels let it go as long as its content had another name, and a lost node takes its own.
+    """Check that no VM uses the image's name for different content.
+
+    A VM can refer to a name that has no record. Older feature levels allowed deleting a name while
+    its content had another name, and removing a node deletes the images that only that node had.
     """
     for vm in state.vms.values():
         for name, sha256 in vm.images:
@@ -130,23 +145,23 @@ def _check_free(state: ClusterState, image: ImageRecord) -> None:
 
 
 def check_named(state: ClusterState, old: VmRecord | None, new: VmRecord) -> None:
-    """Whether what a new or changed VM shows still is what it was decided on.
+    """Check that the images that a new or changed VM refers to still have the expected content.
 
-    :raises Refused: CONFLICT where an image was deleted meanwhile, or is another one.
+    :raises Refused: CONFLICT if an image was deleted or replaced meanwhile.
     """
     if old is None and new.clone_of is not UNSET:
         old = state.vms.get(new.clone_of)
     known = () if old is None else old.images
     for name, sha256 in new.images:
-        there = state.images.get(name)
-        if (name, sha256) not in known and (there is None or there.sha256 != sha256):
+        image = state.images.get(name)
+        if (name, sha256) not in known and (image is None or image.sha256 != sha256):
             raise Refused(Code.CONFLICT, f"image {name} was deleted meanwhile", field="spec.image")
 
 
 def report(
     state: ClusterState, command: c.Command, body: c.ReportImage
 ) -> tuple[ClusterState, str]:
-    """Note under every name of a content whether a holder's copy of it is damaged."""
+    """Record whether a node's replica is damaged, under every name of the content."""
     records = [image for image in state.images.values() if image.sha256 == body.sha256]
     if not records:
         raise Refused(
@@ -155,7 +170,7 @@ def report(
     images = state.images
     for image in records:
         if command.level >= c.MENDING_LEVEL and body.node not in image.holders:
-            continue  # the copy was given up in the same moment
+            continue  # The replica was dropped concurrently.
         others = {*image.damaged_on} - {body.node}
         damaged = tuple(sorted(others | {body.node} if body.damaged else others)) or UNSET
         images = images.insert(image.key, replace(image, damaged=damaged))

@@ -1,7 +1,7 @@
-"""What guests were started from, where and when: what a node will need is guessed from it.
+"""Records which images guests were started from, where and when, to predict a node's needs.
 
-One record for each name of an image and each node, so that there are never more than the two
-multiplied; they go with the last image of that name, and with the node.
+There is at most one record per image name and node. A record is removed with the last image of that
+name, or with the node.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ _NEW_VM = (c.CreateVm, c.ImportVm)
 
 
 def noted(state: ClusterState, body: c.Body) -> ClusterState:
-    """The state with what a command that was carried out has started, or made meaningless."""
+    """Return the state with the launch records updated for a successfully applied command."""
     if isinstance(body, _NEW_VM):
         return _started(state, body.vm) if body.vm.power is Power.RUNNING else state
     if isinstance(body, c.ChangeVm) and body.power is Power.RUNNING:
         return _started(state, state.vms[body.uuid])
     if isinstance(body, c.DropImage) and state.newest_image(body.name) is None:
-        left = {key: one for key, one in state.launches.items() if one.image != body.name}
+        left = {key: launch for key, launch in state.launches.items() if launch.image != body.name}
         return replace(state, launches=HashTrieMap(left))
     return state
 

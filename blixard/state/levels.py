@@ -1,4 +1,4 @@
-"""The rule for feature levels: a newer one is used when every member knows it."""
+"""The rule for feature levels: a newer level is activated only when every node supports it."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _BROUGHT = {
     c.TENANTS_LEVEL: "know of tenants, quotas and policies",
     c.PLACING_LEVEL: "can keep copies of images",
 }
-"""What members from before a level lack, in words."""
+"""Message fragments that describe what each level adds."""
 
 
 def known_to(state: ClusterState, name: str) -> int:
-    """The newest level that a member is known to know; 0 before it has described itself."""
+    """Return the newest level that a node supports, or 0 if the node has not reported it."""
     node = state.nodes.get(name)
     if node is None:
         return 0
@@ -27,13 +27,13 @@ def known_to(state: ClusterState, name: str) -> int:
 
 
 def known_to_all(state: ClusterState) -> int:
-    """The newest level that every member knows, 0 where one has not said yet."""
+    """Return the newest level that all nodes support, or 0 if any node has not reported it."""
     names = state.members or state.nodes
     return min((known_to(state, name) for name in names), default=0)
 
 
 def why_not_yet(state: ClusterState, level: int) -> str:
-    """Why nothing of a feature level can be proposed; '' where every member knows it."""
+    """Return why commands of a feature level cannot be proposed yet, or '' if it is active."""
     if state.level >= level:
         return ""
     lacking = _BROUGHT.get(level, f"know feature level {level}")
@@ -43,7 +43,7 @@ def why_not_yet(state: ClusterState, level: int) -> str:
 def activate(
     state: ClusterState, command: c.Command, body: c.ActivateLevel
 ) -> tuple[ClusterState, str]:
-    """Write commands in a newer level; a level that is in use already is as good."""
+    """Activate a newer feature level. Activating a level that is already active has no effect."""
     if body.level <= state.level:
         return state, str(state.level)
     if body.level > known_to_all(state):

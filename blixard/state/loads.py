@@ -1,7 +1,7 @@
-"""What guests take of each node: an index, so that nobody adds up all VMs. Pure.
+"""Index of the CPUs and memory that guests use on each node, to avoid summing over all VMs.
 
-A guest counts where it is on, where it is on its way to, and at its VM's home, to which it returns:
-at each of these once.
+A running guest counts once on each of these: its current node, its migration target, and the home
+node that it will return to.
 """
 
 from __future__ import annotations
@@ -23,10 +23,13 @@ Operations: TypeAlias = "HashTrieMap[str, OperationRecord]"
 
 
 class Load(NamedTuple):
-    """`due_mib` and `due_vcpus` are the part that is kept for guests that return to the node, and
-    are not on their way yet. `off_mib` is what its VMs that are off would take: nobody keeps it.
+    """The resource usage of one node.
 
-    `awaited` are the UUIDs of VMs whose files are not all there yet.
+    `due_mib` and `due_vcpus` are the part that is reserved for guests that will return to the node
+    but are not migrating yet. `off_mib` is the memory that the node's stopped VMs would use; it is
+    not reserved.
+
+    `awaited` holds the UUIDs of VMs whose files have not all arrived yet.
     """
 
     memory_mib: int = 0
@@ -38,7 +41,7 @@ class Load(NamedTuple):
 
 
 Loads: TypeAlias = "HashTrieMap[str, Load]"
-"""Name of a node -> what is taken there; nodes where nothing is are left out."""
+"""Node name -> the node's load. Nodes without any load are omitted."""
 
 NOTHING = Load()
 _S = VmState
@@ -47,28 +50,29 @@ _DECIDING = attrgetter(
     "node", "home", "moving", "power", "deleting", "settled", "report", "reverting_to",
     "kept_snapshots", "spec.vcpus", "spec.memory_mib",
 )  # fmt: skip
-"""All that `held` reads of a VM."""
+"""Extracts every field of a VM that `held` depends on."""
 
 
 def is_on(vm: VmRecord, operations: Operations) -> bool:
-    """Whether a VM's guest is on or about to be: what its host has to have room for."""
+    """Return whether the guest is on or about to start, and therefore needs capacity."""
     if vm.report.state not in _OFF:
         return True
     if vm.power is not Power.STOPPED and not vm.deleting:
         if not vm.settled or vm.report.state is _S.CREATING:
             return True
-        one = None if vm.moving is UNSET else operations.get(vm.moving)
-        return one is not None and one.way is MigrationWay.RESTART  # off for its move alone
+        migration = None if vm.moving is UNSET else operations.get(vm.moving)
+        # Off only while it migrates.
+        return migration is not None and migration.way is MigrationWay.RESTART
     return False
 
 
 def held(vm: VmRecord, operations: Operations) -> dict[str, Load]:
-    """What a VM takes, by node."""
+    """Return the load that a VM causes, by node."""
     if vm.moving is UNSET and vm.home in {UNSET, vm.node} and vm.report.state is not _S.CREATING:
-        return {vm.node: _there(vm, on=is_on(vm, operations))}  # most of them
-    one = None if vm.moving is UNSET else operations.get(vm.moving)
-    nodes = {vm.node} if one is None else {vm.node, one.target}
-    waits = () if one is None or one.target == vm.node else (one.target,)
+        return {vm.node: _there(vm, on=is_on(vm, operations))}  # The common case.
+    migration = None if vm.moving is UNSET else operations.get(vm.moving)
+    nodes = {vm.node} if migration is None else {vm.node, migration.target}
+    waits = () if migration is None or migration.target == vm.node else (migration.target,)
     if vm.report.state is _S.CREATING:
         waits = (*waits, vm.node)
     if not is_on(vm, operations):
@@ -84,7 +88,10 @@ def held(vm: VmRecord, operations: Operations) -> dict[str, Load]:
 
 
 def is_unchanged(old: VmRecord, new: VmRecord) -> bool:
-    """Whether `held` surely says the same of both. Most changes are such, and this costs less."""
+    """Return True if `held` is certain to be equal for both records.
+
+    This is true for most changes, and cheaper than calling `held`.
+    """
     return bool(_DECIDING(old) == _DECIDING(new))
 
 
@@ -94,7 +101,7 @@ def _there(vm: VmRecord, *, on: bool) -> Load:
 
 
 def index(vms: Iterable[VmRecord], operations: Operations) -> Loads:
-    """The index of these VMs."""
+    """Build the index for the given VMs."""
     sums: dict[str, list[Load]] = defaultdict(list)
     for vm in vms:
         for node, load in held(vm, operations).items():
@@ -114,7 +121,7 @@ def _sum(loads: list[Load]) -> Load:
 
 
 def moved(loads: Loads, old: dict[str, Load], new: dict[str, Load]) -> Loads:
-    """The index once a VM takes `new` instead of `old`, each as `held` says."""
+    """Return the index after a VM's load, as returned by `held`, changes from `old` to `new`."""
     if old == new:
         return loads
     for node in old | new:
@@ -123,7 +130,7 @@ def moved(loads: Loads, old: dict[str, Load], new: dict[str, Load]) -> Loads:
             continue
         have = loads.get(node, NOTHING)
         awaited = have.awaited
-        if less.awaited != more.awaited:  # of one VM
+        if less.awaited != more.awaited:  # Each set has at most this one VM.
             awaited = awaited.update(more.awaited)
             for uuid in less.awaited.difference(more.awaited):
                 awaited = awaited.remove(uuid)

@@ -1,4 +1,4 @@
-"""What goes with a node: the VMs, volumes, images and replicas that nobody else has."""
+"""The data lost when a node is removed: VMs, volumes, images and replicas that only it has."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ NAMED_MAX = 5
 
 
 def described(state: ClusterState, node: str, last: Mapping[str, str] | None = None) -> str:
-    """What only this node has, in words; '' for nothing.
+    """Return a description of the data that only this node has, or '' if there is none.
 
-    :param last: as `last_copies`, from a caller that knows more than the state does.
+    :param last: replaces the result of `last_copies`, if the caller knows more than the state.
     """
     if last is None:
         last = last_copies(state, node) if state.level >= INTEGRITY_LEVEL else {}
@@ -48,11 +48,11 @@ def _listed(names: list[str]) -> str:
 
 
 def without(state: ClusterState, node: str) -> ClusterState:
-    """The state when a node and its disks are gone.
+    """Return the state after a node and its disks are gone.
 
-    VMs that have a copy go where that is. The records of its other VMs and volumes go: there is
-    nothing left that they could describe. So do images of which it had the only copy; of the others
-    it is no holder any more. VMs elsewhere that would return to it have no home any more.
+    VMs that have a replica fail over to the replica's node. The records of the node's other VMs and
+    volumes are removed, as are images that had their only replica on the node. The node is removed
+    from the replica lists of all other images. VMs whose home was this node no longer have a home.
     """
     state = vm_recoveries.saved_from(state, node)
     if node in state.residents:
@@ -60,10 +60,10 @@ def without(state: ClusterState, node: str) -> ClusterState:
     for vm in [vm for vm in state.vms.values() if vm.home == node]:
         state = vm_table.put(state, replace(vm, home=UNSET, revision=vm.revision + 1))
     state = standbys.without_holder(state, node)
-    started = {key: one for key, one in state.launches.items() if one.node != node}
+    started = {key: launch for key, launch in state.launches.items() if launch.node != node}
     if len(started) != len(state.launches):
         state = replace(state, launches=HashTrieMap(started))
-    volumes = {name: one for name, one in state.volumes.items() if one.node != node}
+    volumes = {name: volume for name, volume in state.volumes.items() if volume.node != node}
     images = {
         key: without_copy(image, node)
         for key, image in state.images.items()

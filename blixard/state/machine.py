@@ -1,4 +1,4 @@
-"""The state machine that a consensus engine drives: bytes in, outcomes out."""
+"""The state machine that a consensus engine drives. It takes log entries and returns outcomes."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 
 Applied = Callable[[int, ClusterState, Command, ClusterState, Outcome], None]
-"""Told of each entry: its index, the state before, the command, the state after, the outcome."""
+"""Callback per entry, with its index, the state before, command, state after and outcome."""
 
 
 def _unseen(*_: object) -> None:
-    """Nobody watches."""
+    """Do nothing. This is the default callback."""
 
 
 class StateMachine:
     """Holds the newest state. `state` may be read at any time and is never changed in place.
 
-    :param applied: told of each entry as it is applied, at replay as well.
-    :param restored: told the index of a snapshot that replaced the state.
+    :param applied: called for each applied entry, including during replay.
+    :param restored: called with the index of a snapshot that replaced the state.
     """
 
     def __init__(
@@ -36,7 +36,7 @@ class StateMachine:
     def apply(self, index: int, payload: bytes) -> Outcome:
         """Apply the log entry at `index`.
 
-        :raises UnknownLevel: for a command this version cannot know: the node must halt.
+        :raises UnknownLevel: if this version does not support the command. The node must halt.
         """
         before, command = self.state, decode(payload)
         self.state, outcome = apply(before, command)
@@ -45,11 +45,14 @@ class StateMachine:
         return outcome
 
     def snapshot(self) -> Iterator[bytes]:
-        """The state as it is now, as bytes in pieces: it is never changed in place."""
+        """Return the current state's snapshot in pieces. Later entries do not affect the pieces."""
         return codec.pieces(self.state)
 
     def decode(self, data: bytes) -> ClusterState:
-        """The state in a snapshot. Blocking. :raises ValueError: when it is none."""
+        """Decode a snapshot. Blocking.
+
+        :raises ValueError: if `data` is not a snapshot.
+        """
         return codec.decode(data)
 
     def restore(self, state: ClusterState, index: int) -> None:

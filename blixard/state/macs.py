@@ -1,4 +1,4 @@
-"""Which VM has which MAC: an index, so that a new interface is not compared with all others."""
+"""Index of VMs by MAC address, so that a new interface need not be compared with all others."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from blixard.state.outcome import Refused
 from blixard.state.owners import moved_keys
 
 Macs: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
-"""MAC -> UUIDs of the VMs that have it, sorted; more than one only in states of old logs."""
+"""MAC -> sorted UUIDs of the VMs that have it. Only old logs can produce more than one UUID."""
 
 UNIQUE_LEVEL = 2
-"""The command level from which on a MAC belongs to one VM."""
+"""The feature level from which a MAC address must be unique to one VM."""
 
 
 def index(vms: Iterable[VmRecord]) -> Macs:
-    """The index of these VMs."""
+    """Build the index for the given VMs."""
     macs: Macs = HashTrieMap()
     for vm in vms:
         macs = moved(macs, vm.uuid, (), vm.spec.nics)
@@ -29,12 +29,12 @@ def index(vms: Iterable[VmRecord]) -> Macs:
 
 
 def moved(macs: Macs, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> Macs:
-    """The index once a VM has the interfaces `new` instead of `old`."""
+    """Return the index after a VM's interfaces change from `old` to `new`."""
     return moved_keys(macs, uuid, {nic.mac for nic in old}, {nic.mac for nic in new})
 
 
 def check(macs: Macs, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> None:
-    """Refuse a MAC that another VM was given since this was decided."""
+    """Refuse a new MAC address that another VM was given meanwhile."""
     for nic in sorted({nic.mac for nic in new} - {nic.mac for nic in old}):
         if set(macs.get(nic, ())) - {uuid}:
             raise Refused(Code.CONFLICT, f"another VM was given {nic} meanwhile", field="spec.nics")

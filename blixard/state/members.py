@@ -1,6 +1,6 @@
-"""The rules for members: who belongs to the cluster, and with what vote.
+"""Rules for cluster membership and Raft roles.
 
-They say what should be. The leader brings the configuration of the log there afterwards, one
+The state holds the desired membership. The leader then changes the Raft configuration to match, one
 change at a time, so that each step survives a change of leader.
 """
 
@@ -19,13 +19,13 @@ Step = tuple[ClusterState, str]
 
 
 def is_stranger(state: ClusterState, command: c.Command) -> bool:
-    """Whether a command comes from a node that belongs to the cluster no more, or not yet."""
+    """Return whether the command's proposer is not, or is no longer, a member."""
     known = not state.members or command.proposer in state.members
     return command.level >= c.MEMBERS_LEVEL and not known
 
 
 def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> Step:
-    """A new member, by an enrolment token; the first one needs none."""
+    """Add a member. Every member except the first needs an enrolment token."""
     member = body.member
     if member.name in state.members:
         raise Refused(
@@ -58,7 +58,7 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> Step:
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Step:
-    """A member's new role or address."""
+    """Change a member's role or address."""
     member = _known(state, body.name)
     if body.role is not None and body.role is not member.role:
         if body.role is MemberRole.VOTER:
@@ -72,9 +72,10 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Ste
 
 
 def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Step:
-    """Forget a member, its node and what only that had; keep its number as one to refuse.
+    """Remove a member, its node and the data that only it had. Its ID is refused from then on.
 
-    A voter cannot go at once: the others would hear it no more while the log still needs its vote.
+    A voter must be demoted first. Otherwise the other nodes would reject its messages while the
+    Raft configuration still needs its vote.
     """
     member = state.members.get(body.name)
     if member is None and body.name not in state.nodes:

@@ -1,4 +1,4 @@
-"""The rules for a log's first command, and for what each node says of itself."""
+"""Rules for the first command of a log, and for each node's description of itself."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.state.outcome import Refused
 def initialise(
     state: ClusterState, command: c.Command, body: c.Initialise
 ) -> tuple[ClusterState, str]:
-    """Begin a cluster, in a log that has none."""
+    """Initialise the cluster. The log must not belong to a cluster yet."""
     if state.cluster_id:
         raise Refused(Code.ALREADY_EXISTS, f"this log belongs to cluster {state.cluster_id}")
     state = replace(state, cluster_id=body.cluster_id, result_window_ms=body.result_window_ms)
@@ -24,7 +24,7 @@ def initialise(
 
 
 def put(state: ClusterState, command: c.Command, body: c.PutNode) -> tuple[ClusterState, str]:
-    """Take over a node's description of itself."""
+    """Record a node's description of itself."""
     old, new = state.nodes.get(body.node.name), body.node
     nodes = state.nodes.insert(new.name, new)
     if old is None or old.memory_mib != new.memory_mib:
@@ -33,6 +33,9 @@ def put(state: ClusterState, command: c.Command, body: c.PutNode) -> tuple[Clust
 
 
 def itself(state: ClusterState, command: c.Command, body: c.PutNode) -> None:
-    """:raises Refused: PERMISSION_DENIED for the description of another node."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED for the description of another node.
+    """
     if body.node.name != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, "a node describes only itself", field="node.name")

@@ -1,6 +1,7 @@
-"""The rules for old disks: what a recovered VM had on its host stays until a person deletes it.
+"""Rules for old disks: the files that a VM left on its previous node in a failover.
 
-They outlive their VM, and their node's membership: a host that joins again still has them.
+Old disks are kept until an operator deletes them. Their records outlive the VM and the node's
+membership, because a host that joins again still has the files.
 """
 
 from __future__ import annotations
@@ -28,9 +29,9 @@ ID_CHARACTERS = 8
 
 
 def left(state: ClusterState, vm: VmRecord, node: str, volumes: Iterable[str]) -> ClusterState:
-    """The state in which a node has to set aside what it has of a VM, and of these volumes.
+    """Return the state in which `node` must set aside its files of the VM and of the volumes.
 
-    :param volumes: their names.
+    :param volumes: the names of the volumes.
     """
     key = f"{vm.uuid} {node} {vm.permit_epoch} {state.clock_ms}"
     while (key := hashlib.sha256(key.encode()).hexdigest()[:ID_CHARACTERS]) in state.old_disks:
@@ -48,11 +49,11 @@ def left(state: ClusterState, vm: VmRecord, node: str, volumes: Iterable[str]) -
 
 
 def why_in_the_way(state: ClusterState, vm: VmRecord, node: str) -> str:
-    """That old files lie on a node where those of a VM belong, in words; '' where none do."""
-    for one in state.old_disks.values():
-        if one.node == node and one.awaited:
+    """Return a reason if old files on `node` still occupy the VM's paths, or else ''."""
+    for old_disk in state.old_disks.values():
+        if old_disk.node == node and old_disk.awaited:
             volumes = (state.volumes[disk.volume].uuid for disk in vm.spec.disks)
-            if one.vm == vm.uuid or any(uuid in one.volumes for uuid in volumes):
+            if old_disk.vm == vm.uuid or any(uuid in old_disk.volumes for uuid in volumes):
                 return (
                     f"node {node} has not set the old disks of VM {vm.name} aside yet: it does "
                     "that by itself once it answers"
@@ -60,62 +61,65 @@ def why_in_the_way(state: ClusterState, vm: VmRecord, node: str) -> str:
     return ""
 
 
-def state_of(state: ClusterState, one: OldDiskRecord) -> OldDiskState:
-    """The state callers see."""
-    if one.node not in state.nodes:
+def state_of(state: ClusterState, old_disk: OldDiskRecord) -> OldDiskState:
+    """Return the old disk's state as the API reports it."""
+    if old_disk.node not in state.nodes:
         return OldDiskState.REMOVED
-    if one.deleting:
+    if old_disk.deleting:
         return OldDiskState.DELETING
-    return OldDiskState.AWAITED if one.awaited else OldDiskState.KEPT
+    return OldDiskState.AWAITED if old_disk.awaited else OldDiskState.KEPT
 
 
 def counted(state: ClusterState) -> list[OldDiskRecord]:
-    """Those that take room on a node of the cluster, or may."""
-    return [one for one in state.old_disks.values() if one.node in state.nodes]
+    """Return the old disks that use, or may use, space on a node of the cluster."""
+    return [old_disk for old_disk in state.old_disks.values() if old_disk.node in state.nodes]
 
 
 def its_node(
     state: ClusterState, command: c.Command, body: ReportOldDisk | ReportSplitBrain
 ) -> None:
-    """:raises Refused: PERMISSION_DENIED for the old disk on another node."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED for an old disk on another node.
+    """
     if _known(state, body.id).node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own files")
 
 
 def report(state: ClusterState, command: c.Command, body: ReportOldDisk) -> Step:
-    """Take over what its node keeps. One of which nothing is left is forgotten."""
-    one = _known(state, body.id)
+    """Record the files that the node keeps. If no files remain, remove the record."""
+    old_disk = _known(state, body.id)
     if not body.paths:
-        return _forgotten(state, one), one.id
-    return _put(state, replace(one, paths=body.paths, size_bytes=body.size_bytes)), one.id
+        return _forgotten(state, old_disk), old_disk.id
+    return _put(state, replace(old_disk, paths=body.paths, size_bytes=body.size_bytes)), old_disk.id
 
 
 def delete(state: ClusterState, command: c.Command, body: DeleteOldDisk) -> Step:
-    """Order removal. On a host that is no member nobody would carry that out."""
-    one = _known(state, body.id)
-    if one.node not in state.nodes:
-        return _forgotten(state, one), one.id
-    return _put(state, replace(one, deleting=True)), one.id
+    """Mark an old disk for deletion. If its node has left the cluster, only remove the record."""
+    old_disk = _known(state, body.id)
+    if old_disk.node not in state.nodes:
+        return _forgotten(state, old_disk), old_disk.id
+    return _put(state, replace(old_disk, deleting=True)), old_disk.id
 
 
 def about(before: ClusterState, body: DeleteOldDisk) -> str:
-    """For the audit log."""
-    one = before.old_disks.get(body.id)
-    return f"old-disk/{body.id}" if one is None else f"vm/{one.name}"
+    """Return the resource name for the audit log."""
+    old_disk = before.old_disks.get(body.id)
+    return f"old-disk/{body.id}" if old_disk is None else f"vm/{old_disk.name}"
 
 
 def details(before: ClusterState, command: c.Command, body: DeleteOldDisk) -> tuple[str, ...]:
-    """For the audit log: which one, and where."""
-    one = before.old_disks.get(body.id)
-    return (f"old_disk={body.id}", *(() if one is None else (f"node={one.node}",)))
+    """Return the audit fields: the old disk's ID and node."""
+    old_disk = before.old_disks.get(body.id)
+    return (f"old_disk={body.id}", *(() if old_disk is None else (f"node={old_disk.node}",)))
 
 
-def _put(state: ClusterState, one: OldDiskRecord) -> ClusterState:
-    return replace(state, old_disks=state.old_disks.insert(one.id, one))
+def _put(state: ClusterState, old_disk: OldDiskRecord) -> ClusterState:
+    return replace(state, old_disks=state.old_disks.insert(old_disk.id, old_disk))
 
 
-def _forgotten(state: ClusterState, one: OldDiskRecord) -> ClusterState:
-    return replace(state, old_disks=state.old_disks.remove(one.id))
+def _forgotten(state: ClusterState, old_disk: OldDiskRecord) -> ClusterState:
+    return replace(state, old_disks=state.old_disks.remove(old_disk.id))
 
 
 def _known(state: ClusterState, key: str) -> OldDiskRecord:

@@ -1,4 +1,4 @@
-"""The table of operations: what is over is remembered for a while, not for ever."""
+"""The table of operations, which retains a limited number of finished operations."""
 
 from __future__ import annotations
 
@@ -11,22 +11,24 @@ from blixard.model.operation import OperationRecord, StepState
 from blixard.state.cluster import ClusterState
 
 KEPT = 1000
-"""So many operations that are over are remembered."""
+"""The number of finished operations to retain."""
 
 
-def put(state: ClusterState, one: OperationRecord) -> ClusterState:
-    """The state with an operation as it is now."""
-    return replace(state, operations=state.operations.insert(one.id, one))
+def put(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    """Return the state with the operation's record replaced."""
+    return replace(state, operations=state.operations.insert(operation.id, operation))
 
 
 def with_new(state: ClusterState, new: OperationRecord) -> ClusterState:
-    """The state with a new operation, without the oldest ones of too many that are over."""
+    """Return the state with a new operation, after dropping the oldest finished ones beyond
+    KEPT.
+    """
     table = state.operations
     awaited = set(_awaited(state))
     over = [
-        one
-        for one in state.operations_sorted()
-        if one.ended and not one.leftovers and one.id not in awaited
+        operation
+        for operation in state.operations_sorted()
+        if operation.ended and not operation.leftovers and operation.id not in awaited
     ]
     for old in over[: max(0, len(over) - KEPT + 1)]:
         table = table.remove(old.id)
@@ -34,21 +36,22 @@ def with_new(state: ClusterState, new: OperationRecord) -> ClusterState:
 
 
 class _Leftovers:
-    """Which operation has left files of a VM on a node. What was found last is kept: who looks for
-    a node looks at many, and the table changes seldom.
+    """Looks up the operation that left files of a VM on a node.
+
+    The result is cached, because placement checks many nodes and the table rarely changes.
     """
 
     def __init__(self) -> None:
         self._last: tuple[object, dict[tuple[str, str], str]] = (None, {})
 
     def of(self, state: ClusterState) -> dict[tuple[str, str], str]:
-        """By the VM's UUID and the node."""
+        """Return the operation IDs, keyed by (VM UUID, node)."""
         table, found = self._last
         if table is not state.operations:
             found = {
-                (one.vm, node): one.id
-                for one in state.operations.values()
-                for node in one.leftovers
+                (operation.vm, node): operation.id
+                for operation in state.operations.values()
+                for node in operation.leftovers
             }
             self._last = state.operations, found
         return found
@@ -58,14 +61,14 @@ _leftovers = _Leftovers()
 
 
 def left_there(state: ClusterState, vm: str, node: str) -> str:
-    """The operation that has left files of a VM on a node; '' where there are none."""
+    """Return the ID of the operation that left files of the VM on the node, or '' if none did."""
     return _leftovers.of(state).get((vm, node), "")
 
 
 def _awaited(state: ClusterState) -> Iterator[str]:
-    """The moves whose end the leader has not taken into their plans yet."""
-    for one in state.operations.values():
-        if one.plan is not UNSET and not one.ended:
-            for step in one.plan.steps:
+    """Yield the IDs of migrations whose result the leader has not yet recorded in their plan."""
+    for operation in state.operations.values():
+        if operation.plan is not UNSET and not operation.ended:
+            for step in operation.plan.steps:
                 if step.state is StepState.RUNNING and step.operation is not UNSET:
                     yield step.operation

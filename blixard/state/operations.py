@@ -1,8 +1,9 @@
-"""The rules for operations, and the one by which the permit to run a VM moves.
+"""Rules for migrations, including the transfer of a VM's run permit.
 
-A VM is on one node. A move changes that in `_moved` alone: when the source says that the guest is
-gone there, or a person that the source's host is off. What an operation has left on a node is
-removed before the next one may come there. The only other way is in `vm_recoveries`.
+A VM belongs to one node. A migration changes that node only in `_moved`: when the source reports
+that the guest has left, or an operator confirms that the source's host is off. Files that an
+operation left on a node must be removed before the VM may migrate there again. The only other way
+to change a VM's node is in `blixard.state.vm_recoveries`.
 """
 
 from __future__ import annotations
@@ -33,15 +34,18 @@ Step = tuple[ClusterState, str]
 _S = OperationState
 
 _ON_THE_WAY = frozenset({_S.TRANSFERRING, _S.SWITCHING})
-"""One turn: that the guest has stopped is told in passing, and makes no other word late. It stands
-still until the one comes that it is gone."""
+"""States that share one `turn`, the counter that detects stale commands.
+
+The report that the guest is paused for switchover is only informational, and must not make another
+command stale: the guest stays paused until the report that it has left is applied.
+"""
 
 _SOURCE, _TARGET = "source", "target"
 _STEPS: Mapping[tuple[OperationState, OperationState], frozenset[str]] = {
     (_S.PREPARING, _S.TRANSFERRING): frozenset({_TARGET}),
     (_S.PREPARING, _S.FAILED): frozenset({_SOURCE, _TARGET}),
     (_S.PREPARING, _S.CANCELLED): frozenset({_SOURCE}),
-    (_S.TRANSFERRING, _S.PREPARING): frozenset({_SOURCE}),  # another attempt
+    (_S.TRANSFERRING, _S.PREPARING): frozenset({_SOURCE}),  # Another attempt.
     (_S.TRANSFERRING, _S.SWITCHING): frozenset({_SOURCE}),
     (_S.TRANSFERRING, _S.COMPLETING): frozenset({_SOURCE}),
     (_S.TRANSFERRING, _S.FAILED): frozenset({_SOURCE}),
@@ -52,11 +56,11 @@ _STEPS: Mapping[tuple[OperationState, OperationState], frozenset[str]] = {
     (_S.SWITCHING, _S.CANCELLED): frozenset({_SOURCE}),
     (_S.COMPLETING, _S.COMPLETED): frozenset({_TARGET}),
 }
-"""Who may say that an operation is a step further. While it is in one state, both may tell more."""
+"""The side that may propose each transition. Both sides may send updates within a state."""
 
 
 def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Step:
-    """Give a VM to a new operation, if it is still as it was when that was decided."""
+    """Begin a migration, if the VM has not changed since the proposer's decision."""
     new = body.operation
     vm = permits.known(state, new.vm)
     if vm.revision != body.expect_revision or vm.node != new.source:
@@ -85,7 +89,7 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> St
 
 
 def why_not_moved(state: ClusterState, vm: VmRecord, target: str) -> str:
-    """Why a VM cannot go to a node as things are, whatever may run there; '' where it can."""
+    """Return why the VM cannot migrate to `target` now, or ''. Capacity and CPU are not checked."""
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
     if reason := permits.why_busy(state, vm):
@@ -111,19 +115,23 @@ def why_not_moved(state: ClusterState, vm: VmRecord, target: str) -> str:
 
 
 def who_takes_part(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> None:
-    """:raises Refused: PERMISSION_DENIED for a node that has no say in this step."""
-    one = _known(state, body.id)
-    part = {one.source: _SOURCE, one.target: _TARGET}.get(command.proposer, "")
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the node may not propose this transition.
+    """
+    operation = _known(state, body.id)
+    part = {operation.source: _SOURCE, operation.target: _TARGET}.get(command.proposer, "")
     steps = _STEPS.get((body.seen, body.state), frozenset())
     if not part or (body.seen is not body.state and part not in steps):
         raise Refused(
             Code.PERMISSION_DENIED,
-            f"{command.proposer} cannot take operation {one.id} from {body.seen} to {body.state}",
+            f"{command.proposer} cannot take operation {operation.id} from {body.seen} to "
+            f"{body.state}",
         )
 
 
 def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> Step:
-    """Take over how far an operation is; with COMPLETING the permit moves."""
+    """Record a migration's progress. The transition to COMPLETING transfers the run permit."""
     old = _known(state, body.id)
     if old.state is not body.seen and not {old.state, body.seen} <= _ON_THE_WAY:
         raise Refused(Code.CONFLICT, f"operation {old.id} is {old.state}, not {body.seen}")
@@ -157,24 +165,28 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
 
 
 def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> Step:
-    """Order an operation's end; its source stops it, if that is still possible. Of one with several
-    VMs nothing more begins.
+    """Request cancellation. The source aborts the migration if that is still possible.
+
+    A batch operation begins no further steps.
     """
-    one = state.operations.get(body.id)
-    if one is not None and one.plan is not UNSET:
-        if one.ended:
-            why = f"operation {one.id} is {one.state}"
+    operation = state.operations.get(body.id)
+    if operation is not None and operation.plan is not UNSET:
+        if operation.ended:
+            why = f"operation {operation.id} is {operation.state}"
             raise Refused(Code.FAILED_PRECONDITION, why, field="id")
-        return plans.cancelled(state, one), one.id
-    one = _known(state, body.id)
-    if one.ended or one.state is _S.COMPLETING:
-        where = one.source if one.state in {_S.FAILED, _S.CANCELLED} else one.target
+        return plans.cancelled(state, operation), operation.id
+    operation = _known(state, body.id)
+    if operation.ended or operation.state is _S.COMPLETING:
+        where = (
+            operation.source if operation.state in {_S.FAILED, _S.CANCELLED} else operation.target
+        )
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"operation {one.id} is {one.state}: VM {one.name} is on node {where}",
+            f"operation {operation.id} is {operation.state}: VM {operation.name} is on node "
+            f"{where}",
             field="id",
         )
-    return put(state, replace(one, cancel=True)), one.id
+    return put(state, replace(operation, cancel=True)), operation.id
 
 
 def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> Step:
@@ -194,53 +206,59 @@ def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> 
 
 
 def expired(before: ClusterState, command: c.Command, body: c.ExpireOperation) -> tuple[str, ...]:
-    """For the audit log: the state in which the migration missed its deadline."""
+    """Return the audit fields: the state in which the migration missed its deadline."""
     return (f"operation={body.id}", f"deadline_missed={body.seen.value}")
 
 
 def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -> Step:
-    """The source's host is off, a person says: the target's copy, if it is whole, may go on."""
-    one = _known(state, body.id)
-    if one.ended or one.state is _S.COMPLETING:
+    """Let the VM continue from the target's complete copy, after an operator fenced the source."""
+    operation = _known(state, body.id)
+    if operation.ended or operation.state is _S.COMPLETING:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"operation {one.id} is {one.state}: nothing is to be resolved",
+            f"operation {operation.id} is {operation.state}: nothing is to be resolved",
             field="id",
         )
-    if not why_unknown(state, one.source):
+    if not why_unknown(state, operation.source):
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"node {one.source} answers, and knows by itself what became of VM {one.name}",
+            f"node {operation.source} answers, and knows by itself what became of VM "
+            f"{operation.name}",
             field="id",
         )
-    if one.arrived is not True:
+    if operation.arrived is not True:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"node {one.target} does not have VM {one.name} whole: its one copy is on {one.source}",
+            f"node {operation.target} does not have VM {operation.name} whole: its one copy is "
+            f"on {operation.source}",
             field="id",
         )
-    message = f"the host of {one.source} was said to be off"
+    message = f"the host of {operation.source} was said to be off"
     return _moved(
-        state, replace(one, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
+        state, replace(operation, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
     )
 
 
 def itself(state: ClusterState, command: c.Command, body: c.TidyOperation) -> None:
-    """:raises Refused: PERMISSION_DENIED for what another node has left."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED for a report about another node's files.
+    """
     if body.node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own files")
 
 
 def tidy(state: ClusterState, command: c.Command, body: c.TidyOperation) -> Step:
-    """A node has nothing left of an operation that is over."""
-    one = _known(state, body.id)
-    return _without_leftover(state, one, body.node), one.id
+    """Record that a node has removed its leftover files of a finished operation."""
+    operation = _known(state, body.id)
+    return _without_leftover(state, operation, body.node), operation.id
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:
-    """The state when a node and its disks are gone: nothing is left there, nor on its way there.
+    """Return the state after a node is removed: its migrations fail and its leftovers are dropped.
 
-    The VMs that it had are gone from the state already. A guest that has left it goes on.
+    The node's VMs must already be removed from the state. A migration whose guest has already left
+    the node continues.
     """
     state = plans.without_node(state, node)
     for old in tuple(state.operations.values()):
@@ -253,53 +271,65 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     return state
 
 
-def given_up(state: ClusterState, one: OperationRecord, why: str) -> ClusterState:
-    """The state in which a move has failed, whatever its two ends still do."""
-    return _over(state, replace(one, state=_S.FAILED, since_ms=state.clock_ms, message=why))
+def given_up(state: ClusterState, operation: OperationRecord, why: str) -> ClusterState:
+    """Return the state in which a migration has failed, regardless of its source and target."""
+    return _over(state, replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=why))
 
 
 def not_to_be_tidied(state: ClusterState, vm: str, node: str) -> ClusterState:
-    """The state in which no operation has a node remove what it has of a VM."""
-    for one in tuple(state.operations.values()):
-        if one.vm == vm:
-            state = _without_leftover(state, one, node)
+    """Return the state in which no operation requires `node` to remove its files of the VM."""
+    for operation in tuple(state.operations.values()):
+        if operation.vm == vm:
+            state = _without_leftover(state, operation, node)
     return state
 
 
-def _without_leftover(state: ClusterState, one: OperationRecord, node: str) -> ClusterState:
-    left = tuple(other for other in one.leftovers if other != node)
-    return state if left == one.leftovers else put(state, replace(one, left_on=left or UNSET))
+def _without_leftover(state: ClusterState, operation: OperationRecord, node: str) -> ClusterState:
+    left = tuple(other for other in operation.leftovers if other != node)
+    return (
+        state
+        if left == operation.leftovers
+        else put(state, replace(operation, left_on=left or UNSET))
+    )
 
 
-def _moved(state: ClusterState, one: OperationRecord) -> Step:
-    """The one rule by which a VM, its volumes and the permit go to another node."""
-    vm = permits.known(state, one.vm)
-    if vm.moving != one.id or vm.node != one.source or vm.permit_epoch != one.epoch:
-        raise Refused(Code.CONFLICT, f"operation {one.id} does not have VM {vm.name} any more")
+def _moved(state: ClusterState, operation: OperationRecord) -> Step:
+    """Transfer the VM, its volumes and the run permit to the migration's target."""
+    vm = permits.known(state, operation.vm)
+    if (
+        vm.moving != operation.id
+        or vm.node != operation.source
+        or vm.permit_epoch != operation.epoch
+    ):
+        raise Refused(
+            Code.CONFLICT, f"operation {operation.id} does not have VM {vm.name} any more"
+        )
     volumes = state.volumes
     for disk in vm.spec.disks:
-        volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=one.target))
-    moved = replace(vm, node=one.target, epoch=one.epoch + 1, revision=vm.revision + 1)
-    moved = standbys.without(moved, one.target)  # beside the disks themselves it saves nothing
+        volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=operation.target))
+    moved = replace(vm, node=operation.target, epoch=operation.epoch + 1, revision=vm.revision + 1)
+    # A replica on the VM's own node protects nothing.
+    moved = standbys.without(moved, operation.target)
     state = vm_table.put(replace(state, volumes=volumes), addresses.arrived(state, moved))
-    return put(state, replace(one, overdue=UNSET)), one.id
+    return put(state, replace(operation, overdue=UNSET)), operation.id
 
 
-def _over(state: ClusterState, one: OperationRecord) -> ClusterState:
-    """The state with an operation that has ended: its VM is free, and who has what is left of it is
-    noted.
-    """
-    vm = state.vms.get(one.vm)
-    left = [node for node in (one.source, one.target) if vm is None or node != vm.node]
+def _over(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    """Return the state with the operation ended, its VM released and nodes with leftovers noted."""
+    vm = state.vms.get(operation.vm)
+    left = [node for node in (operation.source, operation.target) if vm is None or node != vm.node]
     left_on = tuple(node for node in left if node in state.nodes)
-    state = put(state, replace(one, left_on=left_on or UNSET, arrived=UNSET, sending=UNSET))
-    if vm is None or vm.moving != one.id:
+    state = put(state, replace(operation, left_on=left_on or UNSET, arrived=UNSET, sending=UNSET))
+    if vm is None or vm.moving != operation.id:
         return state
     return vm_table.put(state, replace(vm, moving=UNSET, revision=vm.revision + 1))
 
 
 def _known(state: ClusterState, name: str) -> OperationRecord:
-    """The move of one VM. :raises Refused: where there is none of that id, or it is of several."""
+    """Return the migration of a single VM.
+
+    :raises Refused: if no operation has that ID, or the operation is a batch.
+    """
     found = state.operations.get(name)
     if found is None:
         raise Refused(Code.NOT_FOUND, f"there is no operation {name}", field="id")

@@ -1,4 +1,4 @@
-"""How a rule of apply refuses a command."""
+"""The exception with which a rule refuses a command."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from blixard.model.record import Outcome
 
 
 class Refused(Exception):
-    """A command that changes nothing; the proposer gets `outcome`."""
+    """A command is refused and has no effect. The proposer receives `outcome`."""
 
     def __init__(self, code: Code, message: str, *, field: str = "") -> None:
         super().__init__(message)

@@ -1,4 +1,4 @@
-"""Indexes of what should be one VM's alone: key -> UUIDs of the VMs that have it. Pure."""
+"""Helper for indexes of keys that should be unique to a VM: key -> UUIDs of the VMs with it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Owners: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
 
 
 def moved_keys(owners: Owners, uuid: str, old: Set[str], new: Set[str]) -> Owners:
-    """The index once a VM has the keys `new` instead of `old`."""
+    """Return the index after a VM's keys change from `old` to `new`."""
     for key in sorted(old - new):
         left = tuple(other for other in owners.get(key, ()) if other != uuid)
         owners = owners.insert(key, left) if left else owners.discard(key)

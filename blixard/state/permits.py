@@ -1,4 +1,4 @@
-"""Whose VM it is: which node may act on it and report of it. Every rule asks here."""
+"""Shared checks for VM rules: which node may act on a VM, and whether the VM is busy."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from blixard.state.outcome import Refused
 
 
 def known(state: ClusterState, uuid: str) -> VmRecord:
-    """The VM with that UUID. :raises Refused: NOT_FOUND."""
+    """Return the VM with that UUID.
+
+    :raises Refused: NOT_FOUND if there is no such VM.
+    """
     vm = state.vms.get(uuid)
     if vm is None:
         raise Refused(Code.NOT_FOUND, f"there is no VM with UUID {uuid}")
@@ -22,7 +25,10 @@ def known(state: ClusterState, uuid: str) -> VmRecord:
 
 
 def its_node(state: ClusterState, command: c.Command, body: Any) -> None:
-    """:raises Refused: PERMISSION_DENIED where the VM is not the proposing node's."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the VM belongs to another node.
+    """
     vm = known(state, body.uuid)
     if vm.node != command.proposer:
         raise Refused(
@@ -31,7 +37,7 @@ def its_node(state: ClusterState, command: c.Command, body: Any) -> None:
 
 
 def why_busy(state: ClusterState, vm: VmRecord) -> str:
-    """That an operation has the VM, in words; '' where it is its node's."""
+    """Return a reason if a failover, restore or migration of the VM is in progress, or else ''."""
     if vm.recovering:
         return f"VM {vm.name} is being recovered from its copy: wait until it has its disks"
     if vm.restoring is not UNSET:
@@ -46,6 +52,9 @@ def why_busy(state: ClusterState, vm: VmRecord) -> str:
 
 
 def check_idle(state: ClusterState, vm: VmRecord) -> None:
-    """:raises Refused: FAILED_PRECONDITION while an operation has the VM."""
+    """Check that the VM is not busy.
+
+    :raises Refused: FAILED_PRECONDITION during a failover, restore or migration.
+    """
     if reason := why_busy(state, vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")

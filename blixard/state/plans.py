@@ -1,8 +1,8 @@
-"""The rules for operations with several VMs: drains, returns and balancing.
+"""Rules for batch operations: draining a node, moving its VMs back, and rebalancing.
 
-The leader drives them, and another one may take over at any moment. So what has to be true of both
-at once changes by one command: a move begins and its step is under way; an operation is cancelled
-and nothing of it begins any more; a drain is over and no guest is on there.
+The leader drives these operations, and leadership can change at any moment. Related facts therefore
+change atomically, in one command: a migration begins and its step becomes running; an operation is
+cancelled and no further step can begin; a drain completes and no guest runs on the node.
 """
 
 from __future__ import annotations
@@ -36,27 +36,35 @@ Step = tuple[ClusterState, str]
 _S = OperationState
 
 UNDER_WAY = frozenset({_S.PREPARING, _S.TRANSFERRING})
-"""Those of an operation with several VMs that is not over: before its first move, and since."""
+"""The states of an unfinished batch operation: before and after its first migration begins."""
 
 
 def under_way(state: ClusterState) -> OperationRecord | None:
-    """The operation with several VMs that is not over; there is one at most."""
-    found = (one for one in state.operations.values() if one.plan is not UNSET and not one.ended)
+    """Return the unfinished batch operation. There is at most one."""
+    found = (
+        operation
+        for operation in state.operations.values()
+        if operation.plan is not UNSET and not operation.ended
+    )
     return next(found, None)
 
 
 def node_state(state: ClusterState, node: str) -> NodeState:
-    """Whether a node takes VMs."""
+    """Return whether a node is active, cordoned, draining or drained."""
     if node not in state.cordons:
         return NodeState.ACTIVE
-    one = under_way(state)
-    if one is not None and one.kind is OperationKind.DRAIN_NODE and one.source == node:
+    operation = under_way(state)
+    if (
+        operation is not None
+        and operation.kind is OperationKind.DRAIN_NODE
+        and operation.source == node
+    ):
         return NodeState.DRAINING
     return NodeState.CORDONED if cordons.guests(state, node) else NodeState.DRAINED
 
 
 def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> Step:
-    """Begin an operation with several VMs, where no other one is under way."""
+    """Begin a batch operation, unless another is in progress."""
     new = body.operation
     if new.plan is UNSET:
         raise Refused(Code.INVALID_ARGUMENT, "an operation with several VMs has a plan")
@@ -86,7 +94,7 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> Step:
 
 
 def _cordoned(state: ClusterState, command: c.Command, new: OperationRecord) -> ClusterState:
-    """Whoever has cordoned the node before keeps it so, also where the drain is cancelled."""
+    """Cordon the node to drain. An earlier cordon is kept and outlasts a cancelled drain."""
     if new.source in state.cordons:
         return state
     state, _ = cordons.cordon(state, command, c.CordonNode(node=new.source, reason=new.message))
@@ -95,27 +103,33 @@ def _cordoned(state: ClusterState, command: c.Command, new: OperationRecord) -> 
 
 
 def _without_step(state: ClusterState, node: str, plan: PlanRecord) -> str:
-    """A guest on a node that a plan has nothing for, by its name; '' where there is none."""
+    """Return the name of a VM that must leave the node but has no step in the plan, or ''."""
     planned = {step.vm for step in plan.steps}
     return next((vm.name for vm in to_leave(state, node) if vm.uuid not in planned), "")
 
 
 def to_leave(state: ClusterState, node: str) -> list[VmRecord]:
-    """The VMs of a node that a drain has to do something about, by name: those that go off by
-    themselves are waited for.
+    """Return the node's VMs that need a drain step, sorted by name.
+
+    The drain only waits for VMs that are already shutting down or being deleted.
     """
     return [vm for vm in cordons.guests(state, node) if cordons.is_on(vm) and not vm.deleting]
 
 
 def with_move(state: ClusterState, new: OperationRecord) -> ClusterState:
-    """The state in which the step is under way that a new move belongs to.
+    """Return the state in which the step that a new migration belongs to is running.
 
-    :raises Refused: CONFLICT where it is not its turn, or not any more.
+    :raises Refused: CONFLICT if the step cannot begin yet, or can no longer begin.
     """
-    one = state.operations.get(new.part_of or "")
-    if one is None or one.plan is UNSET or one.ended or one.cancel is not UNSET:
+    operation = state.operations.get(new.part_of or "")
+    if (
+        operation is None
+        or operation.plan is UNSET
+        or operation.ended
+        or operation.cancel is not UNSET
+    ):
         raise Refused(Code.CONFLICT, f"operation {new.part_of} begins nothing any more")
-    steps = one.plan.steps
+    steps = operation.plan.steps
     running = sum(step.state is StepState.RUNNING for step in steps)
     turn = (
         place
@@ -123,8 +137,10 @@ def with_move(state: ClusterState, new: OperationRecord) -> ClusterState:
         if step.vm == new.vm and step.moves and step.state is StepState.WAITING
     )
     place = next(turn, None)
-    if place is None or running >= one.plan.at_once:
-        raise Refused(Code.CONFLICT, f"it is not the turn of VM {new.name} in operation {one.id}")
+    if place is None or running >= operation.plan.at_once:
+        raise Refused(
+            Code.CONFLICT, f"it is not the turn of VM {new.name} in operation {operation.id}"
+        )
     step = replace(
         steps[place],
         state=StepState.RUNNING,
@@ -132,11 +148,11 @@ def with_move(state: ClusterState, new: OperationRecord) -> ClusterState:
         target=new.target,
         operation=new.id,
     )
-    return put(state, _further(state, one, _S.TRANSFERRING, {place: step}))
+    return put(state, _further(state, operation, _S.TRANSFERRING, {place: step}))
 
 
 def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Step:
-    """Take over how far the leader is with an operation."""
+    """Record the leader's progress on a batch operation."""
     old = state.operations.get(body.id)
     if old is None or old.plan is UNSET:
         raise Refused(Code.NOT_FOUND, f"there is no operation {body.id}", field="id")
@@ -158,7 +174,7 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Ste
 
 
 def _ordered(state: ClusterState, step: StepRecord, stop_timeout_seconds: int) -> ClusterState:
-    """The state in which a VM has the order that its step is."""
+    """Return the state in which the step's VM is set to start or to shut down."""
     vm = state.vms.get(step.vm)
     if vm is None or vm.deleting or vm.moving is not UNSET:
         raise Refused(Code.CONFLICT, f"VM {step.name} changed meanwhile")
@@ -172,83 +188,90 @@ def _ordered(state: ClusterState, step: StepRecord, stop_timeout_seconds: int) -
     return cordons.with_power(state, vm, Power.STOPPED, stop_timeout_seconds)
 
 
-def still_there(state: ClusterState, one: OperationRecord) -> list[VmRecord]:
-    """The VMs that keep a drain from its end: those on there, without the ones that its plan leaves
-    there, and those on their way there since before it began.
+def still_there(state: ClusterState, operation: OperationRecord) -> list[VmRecord]:
+    """Return the VMs that keep a drain from completing.
+
+    These are the guests on the node, except those that the plan leaves there, and the VMs that were
+    already migrating to the node when the drain began.
     """
-    steps = () if one.plan is UNSET else one.plan.steps
+    steps = () if operation.plan is UNSET else operation.plan.steps
     stay = {step.vm for step in steps if step.way is PlannedWay.LEAVE}
-    there = [vm for vm in cordons.guests(state, one.source) if vm.uuid not in stay]
+    on_node = [vm for vm in cordons.guests(state, operation.source) if vm.uuid not in stay]
     moves = [move for move in state.operations_sorted() if not move.ended]
-    coming = [state.vms.get(move.vm) for move in moves if move.target == one.source]
-    return there + [vm for vm in coming if vm is not None]
+    coming = [state.vms.get(move.vm) for move in moves if move.target == operation.source]
+    return on_node + [vm for vm in coming if vm is not None]
 
 
-def cancelled(state: ClusterState, one: OperationRecord) -> ClusterState:
-    """The state in which nothing more of an operation begins, and what can still stop does."""
-    steps = () if one.plan is UNSET else one.plan.steps
+def cancelled(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    """Return the state in which no more steps begin and running migrations are cancelled."""
+    steps = () if operation.plan is UNSET else operation.plan.steps
     for step in steps:
         move = state.operations.get(step.operation or "")
         if move is not None and not move.ended and move.state is not _S.COMPLETING:
             state = put(state, replace(move, cancel=True))
-    return put(state, replace(one, cancel=True, turn=one.turns + 1))
+    return put(state, replace(operation, cancel=True, turn=operation.turns + 1))
 
 
 def uncordon(state: ClusterState, command: c.Command, body: c.UncordonNode) -> Step:
-    """Have a node take VMs again, and start those that were shut down for it. A drain of it that is
-    under way has no sense any more.
-    """
+    """Uncordon a node, start the VMs that its drain shut down, and cancel a drain in progress."""
     if body.node not in state.nodes:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
-    one = under_way(state)
-    if one is not None and one.kind is OperationKind.DRAIN_NODE and one.source == body.node:
-        state = cancelled(state, one)
+    operation = under_way(state)
+    if (
+        operation is not None
+        and operation.kind is OperationKind.DRAIN_NODE
+        and operation.source == body.node
+    ):
+        state = cancelled(state, operation)
     return cordons.lifted(state, body.node), body.node
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:
-    """The state when a node is gone, which was to be empty, or to get its VMs back."""
-    one = under_way(state)
-    if one is None or node not in {one.source, one.target}:
+    """Return the state after a node is removed: a drain of the node or a move back to it fails."""
+    operation = under_way(state)
+    if operation is None or node not in {operation.source, operation.target}:
         return state
-    over = replace(one, state=_S.FAILED, since_ms=state.clock_ms, message=f"{node} is gone")
-    return put(cancelled(state, one), replace(over, turn=one.turns + 1))
+    over = replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=f"{node} is gone")
+    return put(cancelled(state, operation), replace(over, turn=operation.turns + 1))
 
 
-def _as_before(state: ClusterState, one: OperationRecord) -> ClusterState:
-    """The state after a drain that was cancelled: its node takes VMs, if it did, and the VMs that
-    were shut down are on.
+def _as_before(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    """Return the state after a cancelled drain.
+
+    The node is uncordoned if the drain cordoned it, and the VMs that the drain shut down start.
     """
-    cordon = state.cordons.get(one.source)
+    cordon = state.cordons.get(operation.source)
     if cordon is None:
-        return state  # somebody has uncordoned it, and so started them
-    if cordon.operation == one.id:
-        return cordons.lifted(state, one.source)
-    steps = () if one.plan is UNSET else one.plan.steps
+        return state  # The node was uncordoned, which already started the VMs.
+    if cordon.operation == operation.id:
+        return cordons.lifted(state, operation.source)
+    steps = () if operation.plan is UNSET else operation.plan.steps
     off = {step.vm for step in steps if step.way is PlannedWay.SHUT_DOWN}
-    return cordons.with_started(state, one.source, off & set(cordon.stopped or ()))
+    return cordons.with_started(state, operation.source, off & set(cordon.stopped or ()))
 
 
 def _further(
     state: ClusterState,
-    one: OperationRecord,
+    operation: OperationRecord,
     now: OperationState,
     changed: Mapping[int, StepRecord],
 ) -> OperationRecord:
-    """The operation with steps that changed, by their place; who decided on the old ones is late.
+    """Return the operation with the `changed` steps, keyed by position, replaced or appended.
 
-    :raises Refused: INVALID_ARGUMENT for a place that is none.
+    The turn increases, which makes decisions based on the previous steps stale.
+
+    :raises Refused: INVALID_ARGUMENT for a position that is out of range.
     """
-    assert one.plan is not UNSET
-    steps = list(one.plan.steps)
+    assert operation.plan is not UNSET
+    steps = list(operation.plan.steps)
     for place, step in sorted(changed.items()):
         if not 0 <= place <= len(steps):
-            raise Refused(Code.INVALID_ARGUMENT, f"operation {one.id} has no step {place}")
+            raise Refused(Code.INVALID_ARGUMENT, f"operation {operation.id} has no step {place}")
         steps[place : place + 1] = [step]
     return replace(
-        one,
+        operation,
         state=now,
-        turn=one.turns + 1,
-        plan=replace(one.plan, steps=tuple(steps)),
-        since_ms=one.since_ms if now is one.state else state.clock_ms,
+        turn=operation.turns + 1,
+        plan=replace(operation.plan, steps=tuple(steps)),
+        since_ms=operation.since_ms if now is operation.state else state.clock_ms,
     )

@@ -1,4 +1,4 @@
-"""The rules for platforms: they are numbered one after the other, and never change or go."""
+"""Rules for CPU baselines (platforms), which are numbered consecutively and are permanent."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.state.outcome import Refused
 
 
 def put(state: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[ClusterState, str]:
-    """A newer platform, if there is none that whoever decided on it did not know of."""
+    """Add a CPU baseline, unless another was added since the proposer's decision."""
     newest, new = state.platform, body.platform
     if new.number != (1 if newest is None else newest.number + 1):
         raise Refused(Code.CONFLICT, "the cluster's platform changed meanwhile")
@@ -24,7 +24,9 @@ def put(state: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[C
 def for_new_vm(
     state: ClusterState, command: c.Command, first: Platform | UnsetType, number: int | UnsetType
 ) -> ClusterState:
-    """The state with the platform that a new VM brings; its own must be there then."""
+    """Add the first CPU baseline if the new VM brings one, and check that the VM's baseline
+    exists.
+    """
     if first is not UNSET:
         state, _ = put(state, command, c.PutPlatform(platform=first))
     check(state, number)
@@ -32,6 +34,9 @@ def for_new_vm(
 
 
 def check(state: ClusterState, number: int | UnsetType) -> None:
-    """:raises Refused: NOT_FOUND for a platform that is not there."""
+    """Check that a CPU baseline exists.
+
+    :raises Refused: NOT_FOUND if it does not.
+    """
     if number is not UNSET and number not in state.platforms:
         raise Refused(Code.NOT_FOUND, f"there is no platform {number}", field="platform")

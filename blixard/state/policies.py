@@ -1,4 +1,4 @@
-"""The rules for the operator's policies. What they say is judged before they are proposed."""
+"""Rules for storing authorization policies. Their text is validated before it is proposed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Step = tuple[ClusterState, str]
 
 
 def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> Step:
-    """Keep policies under a name."""
+    """Store a policy text under its name."""
     policy = replace(body.policy, changed_at_ms=state.clock_ms)
     if len(policy.text.encode()) > POLICY_BYTES_MAX:
         raise Refused(
@@ -30,7 +30,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> Step:
 
 
 def drop(state: ClusterState, command: c.Command, body: c.DropPolicy) -> Step:
-    """Forget the policies of a name."""
+    """Remove the policy with that name."""
     if body.name not in state.policies:
         raise Refused(Code.NOT_FOUND, f"there is no policy {body.name}", field="name")
     return replace(state, policies=state.policies.remove(body.name)), body.name

@@ -1,7 +1,7 @@
-"""The rules for quotas: what a tenant has, what a command adds to it, and whether that is too much.
+"""Quota rules: a tenant's usage, the usage that a command adds, and the check against limits.
 
-The same judgement is made before a command is proposed and when it is applied. A tenant that is
-above a limit keeps what it has, and may change it as long as it does not grow.
+The same check runs before a command is proposed and when it is applied. A tenant above a limit
+keeps its resources, and may change them as long as the usage does not grow.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from blixard.state.outcome import Refused
 Step = tuple[ClusterState, str]
 
 EVERY = "*"
-"""Whose quota is that of tenants without one of their own."""
+"""The tenant name of the default quota, which applies to tenants without their own."""
 
 _FIELDS = {
     "vms": "spec.name",
@@ -47,15 +47,15 @@ def put(state: ClusterState, command: c.Command, body: c.PutQuota) -> Step:
 
 
 def drop(state: ClusterState, command: c.Command, body: c.DropQuota) -> Step:
-    """Let a tenant have as much as there is."""
+    """Remove a tenant's quota."""
     if body.tenant not in state.quotas:
         raise Refused(Code.NOT_FOUND, f"tenant {body.tenant} has no quota", field="new_tenant")
     return replace(state, quotas=state.quotas.remove(body.tenant)), body.tenant
 
 
 def tenants(state: ClusterState) -> set[str]:
-    """Every tenant that has a quota, a thing or a token."""
-    tokens = (one.tenants for one in state.tokens.values() if one.tenants is not UNSET)
+    """Return every tenant that has a quota, a resource or a token."""
+    tokens = (token.tenants for token in state.tokens.values() if token.tenants is not UNSET)
     return {
         *state.quotas,
         *(name for names in tokens for name in names),
@@ -66,12 +66,12 @@ def tenants(state: ClusterState) -> set[str]:
 
 
 def limits(state: ClusterState, tenant: str, level: int) -> Amounts:
-    """What a tenant may have, by its own quota or the default one.
+    """Return a tenant's limits, from its own quota or the default quota.
 
-    Things of no tenant in particular, and shared images, are the operators': only a quota of
-    their own limits them.
+    Resources of the default tenant and shared images belong to the operators. The default quota
+    does not apply to them.
 
-    :param level: that of the command that is judged by it.
+    :param level: the feature level of the command being checked.
     """
     quota = _effective(state, tenant, level)
     return _NOTHING if quota is None else quota.limits
@@ -91,11 +91,11 @@ def _effective(state: ClusterState, tenant: str, level: int) -> QuotaRecord | No
 
 
 def used(state: ClusterState, tenant: str, level: int) -> Amounts:
-    """What a tenant has, as commands of a level count it."""
+    """Return a tenant's usage, counted by the rules of the given feature level."""
     own = stored(tenant)
     vms = [vm for vm in state.vms.values() if vm.tenant == own]
     sizes = [_takes(vm, level) for vm in vms]
-    volumes = sum(one.size_mib for one in state.volumes.values() if one.tenant == own)
+    volumes = sum(volume.size_mib for volume in state.volumes.values() if volume.tenant == own)
     return Amounts(
         vms=len(vms),
         vcpus=sum(size.vcpus for size in sizes),
@@ -106,9 +106,11 @@ def used(state: ClusterState, tenant: str, level: int) -> Amounts:
 
 
 def check(state: ClusterState, body: c.Body, level: int) -> None:
-    """:param level: the command's.
+    """Check a command against its tenant's quota.
 
-    :raises Refused: RESOURCE_EXHAUSTED for a command that takes a tenant above a limit."""
+    :param level: the command's feature level.
+    :raises Refused: RESOURCE_EXHAUSTED if the command takes the tenant above a limit.
+    """
     if not state.quotas:
         return
     tenant, asked = added(state, body, level)
@@ -137,18 +139,18 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
 
 
 def added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
-    """What a command adds, and to which tenant."""
+    """Return the tenant that a command charges, and the usage that the command adds."""
     tenant, asked = _added(state, body, level)
     more = _copies_added(state, body)
     return tenant, replace(asked, disk_mib=asked.disk_mib + more) if more else asked
 
 
 def _copies(state: ClusterState, vm: VmRecord) -> int:
-    """Each standby copy that a VM is to have counts as its disks do, in MiB."""
+    """Return the MiB charged for a VM's requested replicas. Each counts as much as the disks."""
     if not vm.spec.protect.copies:
         return 0
     volumes = ((disk, state.volumes.get(disk.volume)) for disk in vm.spec.disks)
-    size = sum(max(disk.size_mib, one.size_mib if one else 0) for disk, one in volumes)
+    size = sum(max(disk.size_mib, volume.size_mib if volume else 0) for disk, volume in volumes)
     return vm.spec.protect.copies * (_mib(vm.disk_bytes) + size)
 
 
@@ -227,29 +229,29 @@ def _new_vm(state: ClusterState, vm: VmRecord, fresh: Iterable[VolumeRecord]) ->
 def _beyond(
     state: ClusterState, old: VmRecord, body: c.ImportVm, images: int, level: int
 ) -> Amounts:
-    """What a restored VM has more than the one whose place it takes."""
+    """Return the usage that a restored VM adds, compared with the VM that it replaces."""
     new, had = body.vm, _takes(old, level)
-    there = (state.volumes.get(one.name) for one in body.volumes)
-    going = sum(one.size_mib for one in there if one is not None) + _mib(old.disk_bytes)
+    existing = (state.volumes.get(volume.name) for volume in body.volumes)
+    going = sum(volume.size_mib for volume in existing if volume is not None) + _mib(old.disk_bytes)
     return Amounts(
         vcpus=new.spec.vcpus - had.vcpus,
         memory_mib=new.spec.memory_mib - had.memory_mib,
-        disk_mib=_mib(new.disk_bytes) + sum(one.size_mib for one in body.volumes) - going,
+        disk_mib=_mib(new.disk_bytes) + sum(volume.size_mib for volume in body.volumes) - going,
         images=images,
     )
 
 
 def _handed_over(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int) -> Amounts:
-    """A VM as its new tenant gets it; nothing where that one has it already."""
+    """Return the usage that a transferred VM adds to its new tenant; zero if that is its owner."""
     if body.tenant == vm.owner:
         return _NOTHING
     changed = replace(vm, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
     changed = replace(changed, drivers_sha256=body.drivers_after(vm))
     size = _takes(changed, level)
-    sizes = {one.name: one.size_mib for one in body.volumes}
+    sizes = {volume.name: volume.size_mib for volume in body.volumes}
     for disk in body.spec.disks:
-        there = state.volumes.get(disk.volume)
-        had = sizes.get(disk.volume, 0) if there is None else there.size_mib
+        existing = state.volumes.get(disk.volume)
+        had = sizes.get(disk.volume, 0) if existing is None else existing.size_mib
         sizes[disk.volume] = max(disk.size_mib, had)
     return Amounts(
         vms=1,
@@ -261,7 +263,7 @@ def _handed_over(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int
 
 
 def _volumes(state: ClusterState, disks: Iterable[DiskSpec], fresh: Iterable[VolumeRecord]) -> int:
-    """What new volumes have, and what those that are there grow by."""
+    """Return the MiB of the new volumes plus the growth of existing volumes."""
     grown = 0
     for disk in disks:
         volume = state.volumes.get(disk.volume)

@@ -1,7 +1,7 @@
-"""The state with which a cluster begins anew, on one node, after the others were lost.
+"""Builds the state for forcing a new cluster on one node after quorum was lost.
 
-Pure. Records of nodes and VMs stay: a host that is still there joins again under its old name and
-finds its VMs; one that is gone is removed with what it had.
+The records of nodes and VMs are kept. A surviving host joins again under its old name and finds its
+VMs. A lost host is removed together with its data.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from blixard.state.cluster import ClusterState
 
 
 def alone(state: ClusterState, name: str, number: int) -> ClusterState:
-    """The state in which `name` is the only member, and nobody may join by an old token.
+    """Return the state with `name` as the only member and without enrolment tokens.
 
-    The numbers of all others are refused from now on: their logs have gone another way.
+    The IDs of all other members are refused from now on, because their logs have diverged.
     """
     old = state.members.get(name)
     address = "" if old is None else old.address
@@ -37,6 +37,6 @@ def alone(state: ClusterState, name: str, number: int) -> ClusterState:
 
 
 def without_tokens(state: ClusterState) -> ClusterState:
-    """The state with every API token revoked: a backup does not know which were since."""
+    """Return the state with all API tokens revoked, because a backup misses later revocations."""
     revoked = {key: replace(token, revoked=True) for key, token in state.tokens.items()}
     return replace(state, tokens=HashTrieMap(revoked))

@@ -1,4 +1,4 @@
-"""Which VMs depend on the replicas that a node stores. Pure."""
+"""Finds the VMs that depend on the replicas that a node stores."""
 
 from __future__ import annotations
 
@@ -10,19 +10,20 @@ from blixard.state.silence import why_unknown
 
 
 def replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
-    """The VMs of other nodes that have a complete replica on `node`, sorted by name."""
+    """Return the VMs of other nodes that have a complete replica on `node`, sorted by name."""
     vms = (state.vms[uuid] for uuid in state.holdings.get(node, ()))
     found = (
         vm
         for vm in vms
-        if vm.node != node and not vm.deleting and state.vm(vm.name) is not None  # other tenants'
+        # The lookup by name hides other tenants' VMs.
+        if vm.node != node and not vm.deleting and state.vm(vm.name) is not None
         if (replica := vm.standby_on(node)) is not None and replica.is_whole
     )
     return sorted(found, key=lambda vm: vm.name)
 
 
 def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
-    """Whether a third node that answers has a replica at least as new as the one on `node`."""
+    """Return whether a reachable third node has a replica at least as new as that on `node`."""
     replica = vm.standby_on(node)
     assert replica is not None, "the caller has the VM from replicated_on"
     return any(
@@ -35,7 +36,7 @@ def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
 
 
 def why_source_in_doubt(state: ClusterState, vm: VmRecord) -> str:
-    """Why the disks on the VM's own node may be lost; '' if the state shows no such sign."""
+    """Return why the disks on the VM's own node may be lost, or '' if nothing suggests it."""
     if silent := why_unknown(state, vm.node):
         return silent
     if vm.report.state is VmState.FAILED:
@@ -49,9 +50,9 @@ def why_source_in_doubt(state: ClusterState, vm: VmRecord) -> str:
 
 
 def last_copies(state: ClusterState, node: str) -> dict[str, str]:
-    """The VMs whose last good disks may be on `node`, by name, each with the reason.
+    """Return the VMs whose last good disks may be on `node`, by name, each with the reason.
 
-    That is a replica, or the old disk of a failover that has not promoted its replica yet.
+    Those disks are a replica, or the old disk of a failover that has not promoted its replica yet.
     """
     found = {
         vm.name: reason

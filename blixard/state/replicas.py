@@ -1,7 +1,8 @@
-"""The rules for copies of images: where they are to be, who has one, and when one may go.
+"""Rules for image replicas: where they should be, which nodes have one, and when one may go.
 
-A copy is a node's copy of a content, whatever names that has. The last whole one never goes while
-the content has a name, nor one that something on its node needs.
+A replica is a node's copy of an image's content, whichever names the content has. The last complete
+replica is never dropped while the content has a name. Neither is a replica that a VM, or a VM's
+replica, on the same node needs.
 """
 
 from __future__ import annotations
@@ -25,27 +26,32 @@ Step = tuple[ClusterState, str]
 
 
 def selects(where: Iterable[str], node: NodeRecord) -> str:
-    """The first of `where` that means the node, as `Placing` has them; '' for none."""
-    for one in where:
-        key, is_label, value = one.partition("=")
-        if one == "*" or (node.labels.get(key) == value if is_label else one == node.name):
-            return one
+    """Return the first selector in `where` that matches the node (see `Placing`), or ''."""
+    for selector in where:
+        key, is_label, value = selector.partition("=")
+        if selector == "*" or (
+            node.labels.get(key) == value if is_label else selector == node.name
+        ):
+            return selector
     return ""
 
 
 def names_of(state: ClusterState, sha256: str) -> list[ImageRecord]:
-    """The records of a content."""
+    """Return all image records with that SHA-256."""
     return [image for image in state.images.values() if image.sha256 == sha256]
 
 
 def wanted_replicas(state: ClusterState, records: Iterable[ImageRecord]) -> int:
-    """How many copies a content of these names is to have."""
-    return max((one.placed.replicas or state.image_rules.replicas for one in records), default=0)
+    """Return the desired number of replicas for the content that the records name."""
+    return max(
+        (image.placed.replicas or state.image_rules.replicas for image in records), default=0
+    )
 
 
 def users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
-    """The first VM of a node that each content is needed for, see VmRecord.images; else the first
-    of which it keeps a standby copy.
+    """Return, by SHA-256, the first VM that needs each image on the node (see `VmRecord.images`).
+
+    The node's own VMs come before the VMs that only have a replica on the node.
     """
     found: dict[str, VmRecord] = {}
     vms = sorted(
@@ -61,13 +67,13 @@ def users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
 
 
 def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
-    """Whether `users_on` has the content. Ends at the first VM that needs it."""
+    """Return whether `users_on` would include the content. Stops at the first VM that needs it."""
     uuids = chain(state.residents.get(node, ()), state.holdings.get(node, ()))
-    return any(one == sha256 for uuid in uuids for _, one in state.vms[uuid].images)
+    return any(needed == sha256 for uuid in uuids for _, needed in state.vms[uuid].images)
 
 
 def place(state: ClusterState, command: c.Command, body: c.PlaceImage) -> Step:
-    """Say anew where an image is to be, if that is still as it was when it was decided."""
+    """Change an image's placement, unless the placement changed since the proposer's decision."""
     key = f"{body.name}:{body.version}"
     image = state.images.get(key)
     if image is None:
@@ -79,10 +85,10 @@ def place(state: ClusterState, command: c.Command, body: c.PlaceImage) -> Step:
 
 
 def hold(state: ClusterState, command: c.Command, body: c.HoldImage) -> Step:
-    """A node has a whole copy: under every name of the content, and an order for it is done."""
+    """Record a node's complete replica under every name of the content, and end its prefetch."""
     images = state.images
     for old in _known(state, body.sha256):
-        left = tuple(one for one in old.placed.prefetch if one != body.node)
+        left = tuple(holder for holder in old.placed.prefetch if holder != body.node)
         placing = replace(old.placed, prefetch=left)
         held = replace(
             without_copy(old, body.node),
@@ -95,7 +101,7 @@ def hold(state: ClusterState, command: c.Command, body: c.HoldImage) -> Step:
 
 
 def drop(state: ClusterState, command: c.Command, body: c.DropReplica) -> Step:
-    """A node is no holder any more, unless its copy is needed; who is none already may go on."""
+    """Drop a node's replica unless it is needed. Succeeds if the node has no replica."""
     records = names_of(state, body.sha256)
     if all(body.node not in image.holders for image in records):
         return state, body.sha256
@@ -108,27 +114,30 @@ def drop(state: ClusterState, command: c.Command, body: c.DropReplica) -> Step:
 
 
 def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[str]) -> str:
-    """Why a node may not remove its copy of a content, or ''.
+    """Return why a node may not remove its replica of the content, or '' if it may.
 
-    :param confirmed: the nodes that have just said that theirs is whole.
+    :param confirmed: the nodes that have just confirmed that their replica is complete.
     """
     records = names_of(state, sha256)
     if not records:
         return ""
     name = min(image.key for image in records)
     if (vm := users_on(state, node).get(sha256)) is not None:
-        # Who may change the image need not know of other tenants' VMs on the same content.
-        told = any(image.owner in {vm.owner, SHARED} for image in records)
-        which = f"VM {vm.name}" if told else "another tenant's VM"
+        # A caller who may change the image must not learn of other tenants' VMs on the same
+        # content.
+        visible = any(image.owner in {vm.owner, SHARED} for image in records)
+        which = f"VM {vm.name}" if visible else "another tenant's VM"
         which = which if vm.node == node else f"the copy of {which}"
         return f"{which} on {node} needs image {name}"
     here = state.nodes.get(node)
     for image in records:
         if here is not None and (by := selects(image.placed.pins, here)):
             return f"image {image.key} is pinned on {by}: unpin it first"
-    left = {one for image in records for one in image.sources} & {*confirmed} - {node}
-    # What no other node can fetch from there is of use there alone.
-    left = {one for one in left if one not in state.nodes or state.nodes[one].shares_images}
+    left = {holder for image in records for holder in image.sources} & {*confirmed} - {node}
+    # A replica that other nodes cannot fetch does not count.
+    left = {
+        holder for holder in left if holder not in state.nodes or state.nodes[holder].shares_images
+    }
     wanted = max(1, wanted_replicas(state, records))
     if len(left) < wanted:
         others = ", ".join(sorted(left)) or "none"
@@ -140,7 +149,7 @@ def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[st
 
 
 def set_rules(state: ClusterState, command: c.Command, body: c.SetImageRules) -> Step:
-    """Say anew how copies are kept."""
+    """Replace the cluster's rules for image replicas."""
     return replace(state, image_rules=body.rules), "images"
 
 
@@ -152,9 +161,9 @@ def _known(state: ClusterState, sha256: str) -> list[ImageRecord]:
 
 
 def without_copy(image: ImageRecord, node: str) -> ImageRecord:
-    """The record when a node has no copy any more, nor a damaged one."""
+    """Return the record without the node's replica and without its damage mark."""
     return replace(
         image,
-        holders=tuple(one for one in image.holders if one != node),
-        damaged=tuple(one for one in image.damaged_on if one != node) or UNSET,
+        holders=tuple(holder for holder in image.holders if holder != node),
+        damaged=tuple(holder for holder in image.damaged_on if holder != node) or UNSET,
     )

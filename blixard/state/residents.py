@@ -1,4 +1,4 @@
-"""Which VMs each node has: an index, so that a node finds its own among those of the cluster."""
+"""Index of VMs by node, so that a node can find its VMs without scanning the whole cluster."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from rpds import HashTrieMap, HashTrieSet
 from blixard.model.record import VmRecord
 
 Residents: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
-"""Name of a node -> UUIDs of its VMs; nodes without any are left out."""
+"""Node name -> UUIDs of the node's VMs. Nodes without VMs are omitted."""
 
 
 def index(vms: Iterable[VmRecord]) -> Residents:
-    """The index of these VMs."""
+    """Build the index for the given VMs."""
     by_node: dict[str, list[str]] = defaultdict(list)
     for vm in vms:
         by_node[vm.node].append(vm.uuid)
@@ -23,12 +23,12 @@ def index(vms: Iterable[VmRecord]) -> Residents:
 
 
 def arrived(residents: Residents, vm: VmRecord) -> Residents:
-    """The index with one more VM."""
+    """Return the index with the VM added."""
     here: HashTrieSet[str] = residents.get(vm.node, HashTrieSet())
     return residents.insert(vm.node, here.insert(vm.uuid))
 
 
 def left(residents: Residents, vm: VmRecord) -> Residents:
-    """The index without a VM."""
+    """Return the index with the VM removed."""
     here = residents[vm.node].remove(vm.uuid)
     return residents.insert(vm.node, here) if here else residents.remove(vm.node)

@@ -1,4 +1,4 @@
-"""The rules for VMs that come back from a backup, and what the audit log says of backups."""
+"""Rules for restoring VMs from backups, and the audit descriptions of backup actions."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ Step = tuple[ClusterState, str]
 
 
 def why_not_replaced(state: ClusterState, vm: VmRecord) -> str:
-    """Why a VM cannot get the disks of a backup as things are; '' where it can."""
+    """Return why the VM's disks cannot be replaced from a backup now, or '' if they can."""
     if reason := permits.why_busy(state, vm) or clones.why_left_alone(state, vm):
         return reason
     if vm.state not in clones.OFF or vm.clone_of is not UNSET:
         return f"VM {vm.name} is {vm.state}: it has to be stopped to get other disks"
     if vm.kept_snapshots:
-        names = ", ".join(one.name for one in vm.kept_snapshots)
+        names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         return (
             f"VM {vm.name} has the snapshots {names}, which would go with its disks: delete them "
             "first, or restore it under another name"
@@ -34,7 +34,7 @@ def why_not_replaced(state: ClusterState, vm: VmRecord) -> str:
 
 
 def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
-    """Why a VM whose host is off cannot be restored on `node`; '' if it can.
+    """Return why a VM whose host is off cannot be restored on `node`, or '' if it can.
 
     The VM's state, snapshots and a pending deletion do not matter: its host cannot change them any
     more, and keeps the disks as old disks.
@@ -48,7 +48,7 @@ def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
         migration = state.operations[vm.moving]
         if node in {migration.source, migration.target}:
             operation = migration.id
-    if operation:  # its cleanup would remove the restored files
+    if operation:  # The operation's cleanup would remove the restored files.
         return (
             f"node {node} has files of VM {vm.name} from migration {operation}: restore the VM on "
             "another node, or cancel the migration and try again"
@@ -57,13 +57,13 @@ def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
 
 
 def replaced(state: ClusterState, body: c.ImportVm) -> VmRecord | None:
-    """The VM whose place a restored one takes."""
+    """Return the VM that the restored VM replaces, if any."""
     how = body.vm.restoring
     return state.vms.get(body.vm.uuid) if how is not UNSET and how.revision else None
 
 
 def without(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> ClusterState:
-    """The state without a VM, and without the volumes with these UUIDs."""
+    """Return the state without the VM and without its volumes that have these UUIDs."""
     kept = state.volumes
     for disk in vm.spec.disks:
         if kept[disk.volume].uuid in volumes:
@@ -72,7 +72,10 @@ def without(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> Clus
 
 
 def make_way(state: ClusterState, body: c.ImportVm) -> ClusterState:
-    """The state in which a restored VM is a new one. :raises Refused:"""
+    """Return the state without the VM being replaced, so that the restored VM can be created.
+
+    :raises Refused: if the old VM changed meanwhile or cannot be replaced.
+    """
     how = body.vm.restoring
     if how is UNSET or not how.revision:
         return state
@@ -100,7 +103,7 @@ def _taken_over(
 
 
 def fencing_details(before: ClusterState, body: c.ImportVm) -> tuple[str, ...]:
-    """For the audit log: the host that was said to be off, and where the VM goes."""
+    """Return the audit fields: the host that was confirmed to be off, and the VM's new node."""
     how, old = body.vm.restoring, replaced(before, body)
     if how is UNSET or how.host_is_off is not True or old is None:
         return ()
@@ -108,9 +111,9 @@ def fencing_details(before: ClusterState, body: c.ImportVm) -> tuple[str, ...]:
 
 
 def carried_on(state: ClusterState, old: VmRecord) -> ClusterState:
-    """The state in which the VM that was just made is the old one: what is counted goes on.
+    """Return the state in which the restored VM continues the revisions and epoch of `old`.
 
-    Its standby copies do not: they may be of another image, and are made anew.
+    Replicas are not carried over. They may be based on another image, so they are created again.
     """
     new = state.vms[old.uuid]
     return vm_table.put(
@@ -131,21 +134,21 @@ def carried_on(state: ClusterState, old: VmRecord) -> ClusterState:
 
 
 def restored(state: ClusterState, command: c.Command, body: VmRestored) -> Step:
-    """Take note that a VM has its files."""
+    """Record that a restored VM has its files."""
     vm = permits.known(state, body.uuid)
     return vm_table.put(state, replace(vm, restoring=UNSET)), vm.uuid
 
 
 def note(state: ClusterState, command: c.Command, body: NoteVmBackups) -> Step:
-    """Nothing but a place in the log."""
+    """Change nothing. The command exists only to produce an audit record."""
     return state, body.name
 
 
 def about(state: ClusterState, body: NoteVmBackups) -> str:
-    """The VM, or the store."""
+    """Return the resource name for the audit log: the VM, or else the backup store."""
     return f"vm/{body.name}" if body.name else f"store/{body.store}"
 
 
 def noted(before: ClusterState, command: c.Command, body: NoteVmBackups) -> tuple[str, ...]:
-    """Which backups, and where."""
-    return (body.action, f"store={body.store}", *(f"backup={one}" for one in body.backups))
+    """Return the audit fields: the action, the store and the backups."""
+    return (body.action, f"store={body.store}", *(f"backup={backup}" for backup in body.backups))

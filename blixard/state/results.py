@@ -1,8 +1,8 @@
-"""Results of requests, kept for a while so that none is carried out twice; and the state's times.
+"""Stores request results for a time, to make requests idempotent, and advances the state's clock.
 
-From CLOCKS_LEVEL on no clock of the day decides what is forgotten: one that runs ahead would take
-results that are still needed with it, and then have the requests of all others refused. What counts
-is the state's age, which members measure on clocks that nobody sets.
+From CLOCKS_LEVEL on, eviction does not depend on wall clocks. A clock that ran ahead would evict
+results that are still needed, and requests from all other nodes would then be refused. Eviction
+uses the state's age instead, which nodes measure on monotonic clocks.
 """
 
 from __future__ import annotations
@@ -21,17 +21,18 @@ from blixard.model.request_id import issued_at_ms
 from blixard.state.cluster import ClusterState
 
 EVICTIONS_FROM_LEVEL = 2
-"""The command level from which the state remembers how far results were forgotten."""
+"""The feature level from which the state records the time up to which results were evicted."""
 FORGOTTEN_FROM_LEVEL = 3
-"""The command level from which a request is refused whose result may have been forgotten."""
+"""The feature level from which a request is refused if its result may have been evicted."""
 FUTURE_SLACK_MS = CLOCKS_DIFFER_MS
-"""How far clocks may differ: so far ahead of a node's may a request id claim to be issued."""
+"""The allowed clock skew: how far a request ID's timestamp may be ahead of a node's clock."""
 
 
 def recorded(state: ClusterState, request_id: str, digest: str) -> Outcome | None:
-    """The outcome of a request that was carried out before, or None.
+    """Return the stored outcome of a request that was already applied, or None.
 
-    The same id with another request is an error, so that no client mistakes one for the other.
+    Reusing an ID for a different request is an error, so that a client never receives the result of
+    another request.
     """
     result = state.results.get(request_id)
     if result is None:
@@ -46,7 +47,7 @@ def recorded(state: ClusterState, request_id: str, digest: str) -> Outcome | Non
 
 
 def with_result(state: ClusterState, command: c.Command, outcome: Outcome) -> ClusterState:
-    """The state that remembers what became of a request."""
+    """Return the state with the request's outcome stored."""
     result = ResultRecord(
         request_id=command.request_id,
         digest=command.digest,
@@ -62,7 +63,7 @@ def with_result(state: ClusterState, command: c.Command, outcome: Outcome) -> Cl
 
 
 def advanced(state: ClusterState, command: c.Command) -> ClusterState:
-    """The state at the time of a command, without the results that have left the window."""
+    """Return the state advanced to the command's time, without the results that have expired."""
     if _ages(state, command):
         return _aged(state, command)
     clock_ms = max(state.clock_ms, command.at_ms)
@@ -83,26 +84,26 @@ def advanced(state: ClusterState, command: c.Command) -> ClusterState:
 
 
 def _ages(state: ClusterState, command: c.Command) -> bool:
-    """Whether the rules of CLOCKS_LEVEL hold.
+    """Return whether the rules of CLOCKS_LEVEL apply.
 
-    They do for commands as well that were proposed before the level was there and come after: by
-    the older rules a single one could still forget everything.
+    The rules also apply to commands that were proposed before the level was activated and are
+    applied after it. Under the older rules, one such command could still evict every result.
     """
     return max(state.level, command.level) >= c.CLOCKS_LEVEL
 
 
 def _aged(state: ClusterState, command: c.Command) -> ClusterState:
-    """As `advanced`, from CLOCKS_LEVEL on.
+    """Like `advanced`, from CLOCKS_LEVEL on.
 
-    The clock goes on as the proposers' do, but follows one back that is far behind it: then it was
-    a wrong one that it had followed so far ahead.
+    The state's clock follows the proposers' clocks forwards. It goes backwards only if a proposer
+    is far behind, which means that the state had followed a wrong clock.
     """
     clock_ms = command.at_ms
     if clock_ms >= state.clock_ms - FUTURE_SLACK_MS:
         clock_ms = max(state.clock_ms, clock_ms)
     age_ms = state.age_ms if command.age_ms is UNSET else max(state.age_ms, command.age_ms)
     evicted_ms = state.evicted_ms
-    if evicted_ms is UNSET:  # as below CLOCKS_LEVEL; from here on it stays as it is
+    if evicted_ms is UNSET:  # Initialised as before CLOCKS_LEVEL, and constant from then on.
         evicted_ms = max(0, _horizon(state, state.clock_ms))
     results, order, forgotten_ms = state.results, state.result_order, state.forgotten_age_ms
     horizon = _horizon(state, age_ms)
@@ -124,22 +125,22 @@ def _aged(state: ClusterState, command: c.Command) -> ClusterState:
 
 
 def _age(result: ResultRecord) -> int:
-    """How old the state was when this was recorded. It was 0 before its age was counted."""
+    """Return the state's age when the result was recorded; 0 before the age was tracked."""
     return 0 if result.age_ms is UNSET else result.age_ms
 
 
 def _horizon(state: ClusterState, now_ms: int) -> int:
-    """Results older than that are forgotten."""
+    """Return the time before which results are evicted."""
     return now_ms - state.result_window_ms - FUTURE_SLACK_MS
 
 
 def taken_from_ms(state: ClusterState, now_ms: int) -> int:
-    """The result of a request id issued then or later was not forgotten too early.
+    """Return the earliest request ID timestamp whose result cannot have been evicted too early.
 
-    An id may claim to be issued a little after the time at which its result was recorded.
+    An ID's timestamp may be slightly later than the time at which its result was recorded.
 
-    :param now_ms: the clock of who proposes. Where the state's age is counted, nothing has been
-        forgotten too early since that began.
+    :param now_ms: the proposer's clock. No result has been evicted too early since the state began
+        to track its age.
     """
     if state.evicted_ms is UNSET:
         from_ms = state.clock_ms - state.result_window_ms
@@ -149,15 +150,15 @@ def taken_from_ms(state: ClusterState, now_ms: int) -> int:
 
 
 def may_be_forgotten(state: ClusterState, command: c.Command) -> bool:
-    """Whether a request may have been carried out and its result forgotten since.
+    """Return whether the request may have been applied before and its result evicted since.
 
-    Who proposes asks the same, but of the state that it knows: the log may hold the same request
-    twice, and between the two all that it takes to forget the first one.
+    The proposer makes the same check, but on the state that it knows. The log can contain the same
+    request twice, with enough entries in between to evict the first result.
     """
     if command.level < FORGOTTEN_FROM_LEVEL:
         return False
     if command.seen_age_ms is not UNSET and state.forgotten_age_ms > command.seen_age_ms:
-        return True  # something was forgotten that this was decided without knowing of
+        return True  # A result that the proposer had not seen was evicted.
     from_ms = taken_from_ms(state, command.at_ms)
     return from_ms > 0 and issued_at_ms(command.request_id) < from_ms
 

@@ -1,4 +1,4 @@
-"""The rules for schedules of backups and their runs, and what the audit log says of them."""
+"""Rules for backup schedules and their runs, and their audit descriptions."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ from blixard.state.outcome import Refused
 Step = tuple[ClusterState, str]
 
 _WHEN = ("every_seconds", "at", "weekdays", "paused", "store")
-"""Where one of these changes, turns count anew."""
+"""The fields whose change restarts the calculation of due times."""
 
 
 def run_of(state: ClusterState, schedule: str, uuid: str) -> RunRecord | None:
-    """How a schedule last went for a VM; None before its first attempt."""
+    """Return the schedule's last run for a VM, or None before the first attempt."""
     return next((run for run in state.runs.get(uuid, ()) if run.schedule == schedule), None)
 
 
 def covered(state: ClusterState, schedule: ScheduleRecord) -> list[VmRecord]:
-    """The VMs that a schedule backs up, in no order."""
+    """Return the VMs that a schedule backs up, unordered."""
     named = schedule.spec.vms
     vms = filter(None, map(state.vm, named)) if named else state.vms_seen()
     return [vm for vm in vms if schedule.covers(vm)]
 
 
 def indexed(runs: Iterable[RunRecord]) -> HashTrieMap[str, tuple[RunRecord, ...]]:
-    """The table of runs: by the VM's UUID, in the order given."""
+    """Build the table of runs, keyed by VM UUID and keeping the given order."""
     found: dict[str, tuple[RunRecord, ...]] = {}
     for run in runs:
         found[run.uuid] = (*found.get(run.uuid, ()), run)
@@ -51,11 +51,11 @@ def indexed(runs: Iterable[RunRecord]) -> HashTrieMap[str, tuple[RunRecord, ...]
 
 
 def put(state: ClusterState, command: c.Command, body: PutSchedule) -> Step:
-    """Keep a schedule. Of VMs that it has no more, and of another store, its runs are forgotten."""
+    """Store a schedule. Drop the runs of VMs it no longer covers, or all if its store changed."""
     name, old = body.spec.name, state.schedules.get(body.spec.name)
     _check_revision(old, body.expect_revision)
-    others = [one for one in state.schedules.values() if one.name != name]
-    if sum(one.tenant == body.tenant for one in others) >= SCHEDULES_MAX:
+    others = [other for other in state.schedules.values() if other.name != name]
+    if sum(other.tenant == body.tenant for other in others) >= SCHEDULES_MAX:
         raise Refused(
             Code.RESOURCE_EXHAUSTED,
             f"there are {SCHEDULES_MAX} schedules, and no more can be kept: one can have many VMs",
@@ -78,14 +78,14 @@ def put(state: ClusterState, command: c.Command, body: PutSchedule) -> Step:
 
 
 def drop(state: ClusterState, command: c.Command, body: DropSchedule) -> Step:
-    """Forget a schedule and its runs."""
+    """Remove a schedule and its runs."""
     _check_revision(state.schedules.get(body.name), body.expect_revision)
     state = _forgetting(state, body.name, but=lambda vm: False)
     return replace(state, schedules=state.schedules.discard(body.name)), body.name
 
 
 def begin(state: ClusterState, command: c.Command, body: BeginRun) -> Step:
-    """An attempt is under way from now on, unless it was decided on an older state."""
+    """Record the start of a backup attempt, unless the proposer's decision is stale."""
     schedule, old = state.schedules.get(body.schedule), run_of(state, body.schedule, body.uuid)
     _check_revision(schedule, body.expect_revision)
     if schedule is None or not schedule.covers(state.vms[body.uuid]):
@@ -108,7 +108,7 @@ def begin(state: ClusterState, command: c.Command, body: BeginRun) -> Step:
 
 
 def end(state: ClusterState, command: c.Command, body: EndRun) -> Step:
-    """Keep how an attempt went."""
+    """Record the result of a backup attempt."""
     run = run_of(state, body.schedule, body.uuid)
     if run is None or run.number != body.number or run.ended_ms:
         raise Refused(Code.CONFLICT, f"attempt {body.number} is not under way")
@@ -121,7 +121,7 @@ def end(state: ClusterState, command: c.Command, body: EndRun) -> Step:
 
 
 def changed(before: ClusterState, command: c.Command, body: PutSchedule) -> tuple[str, ...]:
-    """For the audit log: what is new of a schedule."""
+    """Return the audit fields: the schedule's settings that changed."""
     old = before.schedules.get(body.spec.name)
     had, has = _fields(BackupScheduleSpec() if old is None else old.spec), _fields(body.spec)
     differ = (f"{name}={has[name]}" for name in has if name != "name" and has[name] != had[name])
@@ -129,7 +129,7 @@ def changed(before: ClusterState, command: c.Command, body: PutSchedule) -> tupl
 
 
 def ended(before: ClusterState, command: c.Command, body: EndRun) -> tuple[str, ...]:
-    """For the audit log: what a schedule has done with a VM."""
+    """Return the audit fields: the schedule, and the backup that it made or a failure marker."""
     result = f"backup={body.backup}" if body.backup else "failed"
     return f"schedule={body.schedule}", result
 
@@ -153,8 +153,8 @@ def _check_revision(schedule: ScheduleRecord | None, expected: int) -> None:
 
 
 def _with_run(state: ClusterState, run: RunRecord) -> ClusterState:
-    others = (one for one in state.runs.get(run.uuid, ()) if one.schedule != run.schedule)
-    runs = tuple(sorted((*others, run), key=lambda one: one.schedule))
+    others = (other for other in state.runs.get(run.uuid, ()) if other.schedule != run.schedule)
+    runs = tuple(sorted((*others, run), key=lambda other: other.schedule))
     return replace(state, runs=state.runs.insert(run.uuid, runs))
 
 

@@ -1,7 +1,7 @@
-"""The state as those see it who may act for some tenants alone: the rest is not there. Pure.
+"""A view of the state for callers who are limited to certain tenants.
 
-What is decided on such a state cannot tell what it leaves out. Names are the whole cluster's all
-the same: `apply`, which knows the whole state, refuses one that is taken.
+A decision made on this view cannot reveal other tenants' resources. Names are still unique in the
+whole cluster: `apply` sees the complete state and refuses a name that is taken.
 """
 
 from __future__ import annotations
@@ -22,31 +22,33 @@ from blixard.state.cluster import ClusterState
 
 
 class ScopedState(ClusterState, frozen=True, kw_only=True):
-    """`images`, `volumes`, `operations`, `old_disks` and `schedules` hold what is seen alone;
-    `vms` and its indexes are the whole ones, behind methods that leave out what is not seen.
+    """The state as seen by some tenants.
+
+    `images`, `volumes`, `operations`, `old_disks` and `schedules` hold only visible records. `vms`
+    and its indexes are complete, and the methods filter them.
     """
 
     tenants: frozenset[str] = frozenset()
 
     def vm(self, name: str) -> VmRecord | None:
-        """As ClusterState.vm."""
+        """Return the VM with that name, if it is visible."""
         found = super().vm(name)
         return found if found is not None and found.owner in self.tenants else None
 
     def vms_seen(self) -> Iterable[VmRecord]:
-        """As ClusterState.vms_seen."""
+        """Return the VMs of the view's tenants."""
         return [vm for vm in self.vms.values() if vm.owner in self.tenants]
 
     def vms_on(self, node: str) -> list[VmRecord]:
-        """As ClusterState.vms_on."""
+        """Return the visible VMs of a node."""
         return [vm for vm in super().vms_on(node) if vm.owner in self.tenants]
 
     def vm_of_mac(self, mac: str) -> VmRecord | None:
-        """As ClusterState.vm_of_mac; one that is not seen has no name."""
+        """Return the VM with this MAC address. Another tenant's VM has its name blanked."""
         return self._perhaps_named(super().vm_of_mac(mac))
 
     def vm_of_address(self, address: str) -> VmRecord | None:
-        """As ClusterState.vm_of_address; one that is not seen has no name."""
+        """Return the VM with this address. Another tenant's VM has its name blanked."""
         return self._perhaps_named(super().vm_of_address(address))
 
     def _perhaps_named(self, found: VmRecord | None) -> VmRecord | None:
@@ -56,8 +58,9 @@ class ScopedState(ClusterState, frozen=True, kw_only=True):
 
 
 class Scope:
-    """Makes the views for some tenants. What it found last is kept: most changes of the state leave
-    images and volumes as they are.
+    """Builds the views for a set of tenants.
+
+    The filtered tables are cached, because most commands do not change images or volumes.
     """
 
     def __init__(self, tenants: Iterable[str]) -> None:
@@ -68,7 +71,7 @@ class Scope:
         self._schedules: tuple[Any, HashTrieMap[str, ScheduleRecord]] = (None, HashTrieMap())
 
     def of(self, state: ClusterState) -> ScopedState:
-        """The state as these tenants see it."""
+        """Return the state as the tenants see it."""
         if self._images[0] is not state.images:
             self._images = (state.images, self._own_images(state.images))
         if self._volumes[0] is not state.volumes:
@@ -79,36 +82,44 @@ class Scope:
         fields["operations"] = self._operations[1]
         fields["images"], fields["volumes"] = self._images[1], self._volumes[1]
         if state.old_disks:
-            own = {key: one for key, one in state.old_disks.items() if one.owner in self._tenants}
+            own = {
+                key: disk for key, disk in state.old_disks.items() if disk.owner in self._tenants
+            }
             fields["old_disks"] = HashTrieMap(own)
         fields["schedules"] = self._own_schedules(state.schedules)
         return ScopedState(**fields, tenants=self._tenants)
 
     def _own_images(self, images: HashTrieMap[str, ImageRecord]) -> HashTrieMap[str, ImageRecord]:
         seen = self._tenants | {SHARED}
-        return HashTrieMap({key: one for key, one in images.items() if one.owner in seen})
+        return HashTrieMap({key: image for key, image in images.items() if image.owner in seen})
 
     def _own_volumes(
         self, volumes: HashTrieMap[str, VolumeRecord]
     ) -> HashTrieMap[str, VolumeRecord]:
-        return HashTrieMap({key: one for key, one in volumes.items() if one.owner in self._tenants})
+        return HashTrieMap(
+            {key: volume for key, volume in volumes.items() if volume.owner in self._tenants}
+        )
 
     def _own_schedules(
         self, schedules: HashTrieMap[str, ScheduleRecord]
     ) -> HashTrieMap[str, ScheduleRecord]:
         if self._schedules[0] is not schedules:
-            own = {name: one for name, one in schedules.items() if one.tenant in self._tenants}
+            own = {
+                name: schedule
+                for name, schedule in schedules.items()
+                if schedule.tenant in self._tenants
+            }
             self._schedules = (schedules, HashTrieMap(own))
         return self._schedules[1]
 
     def _own_operations(
         self, operations: HashTrieMap[str, OperationRecord]
     ) -> HashTrieMap[str, OperationRecord]:
-        """Those with several VMs are the whole cluster's: they name the VMs of all."""
+        """Return the tenants' operations, without batch operations, which name all tenants' VMs."""
         own = {
-            key: one
-            for key, one in operations.items()
-            if one.owner in self._tenants and one.plan is UNSET
+            key: operation
+            for key, operation in operations.items()
+            if operation.owner in self._tenants and operation.plan is UNSET
         }
         return HashTrieMap(own)
 

@@ -1,4 +1,4 @@
-"""Nodes that do not answer: what the state has of their VMs is what was seen before."""
+"""Records which nodes are unreachable. The observed state of their VMs may be out of date."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.state.outcome import Refused
 
 
 def note(state: ClusterState, command: c.Command, body: c.NoteSilence) -> tuple[ClusterState, str]:
-    """Keep since when a node does not answer; what it says of itself ends that as well."""
+    """Record that a node became unreachable or reachable. A `PutNode` also clears the mark."""
     node = state.nodes.get(body.node)
     if node is None:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="node")
@@ -25,13 +25,13 @@ def note(state: ClusterState, command: c.Command, body: c.NoteSilence) -> tuple[
 
 
 def silent_since(state: ClusterState, node: str) -> int:
-    """When it was noted that a node does not answer (Unix ms); 0 while it does."""
+    """Return when the node was marked unreachable (Unix ms), or 0 if it is reachable."""
     record = state.nodes.get(node)
     return 0 if record is None or record.silent_since_ms is UNSET else record.silent_since_ms
 
 
 def why_unknown(state: ClusterState, node: str) -> str:
-    """That a node does not answer, and since when, in words; '' while it does."""
+    """Return a message that says since when the node is unreachable, or '' if it is reachable."""
     if not (since := silent_since(state, node)):
         return ""
     moment = datetime.fromtimestamp(since / 1000, UTC)

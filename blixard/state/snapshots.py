@@ -1,4 +1,4 @@
-"""The rules for snapshots of VMs."""
+"""Rules for creating, deleting and reverting to VM snapshots."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from blixard.state.outcome import Refused
 Step = tuple[ClusterState, str]
 
 REVERT_ORDERS = 2
-"""A revert is two orders: to note it at the domain, then to carry it out."""
+"""A revert takes two power generations: one to note it on the domain, one to perform it."""
 
 
 def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) -> Step:
-    """A snapshot to take, if its name is free and there is room for one more.
+    """Request a snapshot, if its name is free and the VM is below the snapshot limit.
 
-    Not while a guest may still hold a volume that was taken from it: a revert would take that
-    back, see why_not_other_disks.
+    Refused while the guest may still hold a detached volume, because a revert would attach that
+    volume again. See `why_not_other_disks`.
     """
     vm = _as_decided(state, body.uuid, body.expect_revision)
     old = find(vm, body.name)
@@ -52,7 +52,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
             "snapshot would hold: wait until it has",
             field="name",
         )
-    others = tuple(one for one in vm.kept_snapshots if one.name != body.name)
+    others = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != body.name)
     if len(others) >= SNAPSHOTS_MAX:
         raise Refused(
             Code.RESOURCE_EXHAUSTED,
@@ -73,7 +73,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
 
 
 def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) -> Step:
-    """A snapshot to remove; not the one that the VM is on its way to."""
+    """Request a snapshot's deletion, unless the VM is being reverted to that snapshot."""
     vm = _as_decided(state, body.uuid, body.expect_revision)
     old = _known(vm, body.name)
     if vm.reverting_to is not None and vm.reverting_to.snapshot == body.name:
@@ -88,7 +88,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) ->
 
 
 def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> Step:
-    """An order to go back to a snapshot that is ready."""
+    """Request a revert to a snapshot that is ready."""
     vm = _as_decided(state, body.uuid, body.expect_revision)
     if vm.reverting_to is not None:
         raise Refused(
@@ -118,7 +118,7 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> Step:
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) -> Step:
-    """What the owning node has done; refused where a caller has ordered something else since."""
+    """Record the node's result, unless a caller has changed the snapshot's state meanwhile."""
     vm = permits.known(state, body.uuid)
     old = _known(vm, body.snapshot.name)
     if old.state is not body.seen:
@@ -129,18 +129,19 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
             has = taken(vm)
             new = replace(new, vcpus=has.vcpus, memory_mib=has.memory_mib)
         return _put(state, _with(vm, new))
-    left = tuple(one for one in vm.kept_snapshots if one.name != old.name)
+    left = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != old.name)
     return _put(state, replace(vm, snapshots=left or UNSET))
 
 
 def why_not_other_disks(vm: VmRecord, spec: VmSpec) -> str:
-    """Why a VM may not get the volumes of `spec`; '' where it may.
+    """Return why the VM's volumes may not change to those of `spec`, or '' if they may.
 
-    Its snapshots hold those it has: a revert would take a volume back that is another's by then.
+    Snapshots include the attached volumes. A revert would take back a volume that may belong to
+    another VM by then.
     """
     if not vm.kept_snapshots or _disks(vm.spec) == _disks(spec):
         return ""
-    names = ", ".join(one.name for one in vm.kept_snapshots)
+    names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
     return f"VM {vm.name} has the snapshots {names}, which hold its volumes: delete them first"
 
 
@@ -149,8 +150,8 @@ def _disks(spec: VmSpec) -> set[tuple[str, bool]]:
 
 
 def find(vm: VmRecord, name: str) -> SnapshotRecord | None:
-    """A VM's snapshot of that name."""
-    return next((one for one in vm.kept_snapshots if one.name == name), None)
+    """Return the VM's snapshot with that name, if any."""
+    return next((snapshot for snapshot in vm.kept_snapshots if snapshot.name == name), None)
 
 
 def _known(vm: VmRecord, name: str) -> SnapshotRecord:
@@ -171,7 +172,9 @@ def _as_decided(state: ClusterState, uuid: str, revision: int) -> VmRecord:
 
 
 def _with(vm: VmRecord, snapshot: SnapshotRecord) -> VmRecord:
-    changed = tuple(snapshot if one.name == snapshot.name else one for one in vm.kept_snapshots)
+    changed = tuple(
+        snapshot if other.name == snapshot.name else other for other in vm.kept_snapshots
+    )
     return replace(vm, snapshots=changed)
 
 

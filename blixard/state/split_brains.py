@@ -29,14 +29,14 @@ def report(
 
 
 def about(before: ClusterState, body: ReportSplitBrain) -> str:
-    """The audit record's resource. The VM is found by UUID: another VM may have its old name."""
+    """Return the audit resource. The VM is found by UUID: another VM may have its old name."""
     old = before.old_disks.get(body.id)
     vm = None if old is None else before.vms.get(old.vm)
     return f"old-disk/{body.id}" if vm is None else f"vm/{vm.name}"
 
 
 def details(before: ClusterState, command: c.Command, body: ReportSplitBrain) -> tuple[str, ...]:
-    """The audit record's fields: where the guest still ran, and since when it had no permit."""
+    """Return the audit fields: where the guest still ran, and since when it had no permit."""
     old = before.old_disks.get(body.id)
     if old is None:
         return (f"old_disk={body.id}",)
@@ -45,12 +45,12 @@ def details(before: ClusterState, command: c.Command, body: ReportSplitBrain) ->
 
 
 def unresolved(state: ClusterState) -> list[OldDiskRecord]:
-    """The old disks of split brains, on the nodes of the cluster."""
+    """Return the old disks of split brains, on the nodes of the cluster."""
     return [old for old in counted(state) if old.split_brain_at_ms is not UNSET]
 
 
 def describe(state: ClusterState, uuid: str) -> str:
-    """The split brains of a VM, for its status; '' if it had none."""
+    """Return the status message about a VM's split brains, or '' if it had none."""
     return _messages.of(state).get(uuid, "") if state.old_disks else ""
 
 
@@ -62,7 +62,7 @@ class _Messages:
         self._by_vm: dict[str, str] = {}
 
     def of(self, state: ClusterState) -> dict[str, str]:
-        """By the VM's UUID."""
+        """Return the messages by VM UUID."""
         if self._old_disks is not state.old_disks:
             by_vm: dict[str, list[str]] = {}
             for old in sorted(state.old_disks.values(), key=lambda old: (old.at_ms, old.id)):

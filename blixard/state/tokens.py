@@ -13,17 +13,17 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 ENDED_KEPT_MS = 30 * 24 * 3600 * 1000
-"""How long a token stays listed after its end. Much longer than the result of any request."""
+"""How long an expired or revoked token stays listed. Much longer than any request result."""
 
 
 def create(
     state: ClusterState, command: c.Command, body: c.CreateToken
 ) -> tuple[ClusterState, str]:
-    """Admit a token; ids are drawn, so a taken one is somebody else's."""
+    """Add a token. IDs are random, so an existing ID belongs to another token."""
     token = body.token
     if token.id in state.tokens:
         raise Refused(Code.ALREADY_EXISTS, f"token {token.id} exists: draw another id", field="id")
-    others = list(state.tokens.values())  # once: a walk through the map costs more than the rest
+    others = list(state.tokens.values())  # Iterate only once: it is the most expensive step.
     if command.level >= c.TOKEN_NAMES_LEVEL:
         check_name(others, token.name, state.clock_ms)
     if command.level >= c.FORGETTING_LEVEL:
@@ -32,10 +32,12 @@ def create(
 
 
 def check_name(tokens: Iterable[TokenRecord], name: str, now_ms: int) -> None:
-    """Refuse the name of a token that is good: policies, rates and records know callers by name."""
+    """Refuse the name of a valid token: policies, rate limits and audit identify callers by
+    name.
+    """
     for other in tokens:
         if (
-            other.name == name  # first, since mostly it settles the question
+            other.name == name  # Tested first, because it usually decides.
             and not other.revoked
             and (not other.expires_at_ms or now_ms < other.expires_at_ms)
         ):
@@ -47,15 +49,15 @@ def check_name(tokens: Iterable[TokenRecord], name: str, now_ms: int) -> None:
 
 
 def _forget(state: ClusterState, known: Iterable[TokenRecord], now_ms: int) -> ClusterState:
-    """The state without those of its tokens that ended long ago, which nobody can use.
+    """Return the state without the tokens that expired or were revoked long ago.
 
-    :param known: all of its tokens.
-    :param now_ms: the proposer's time. The state's own stays ahead for ever once a clock ran ahead,
-        and would take good tokens for ended ones.
+    :param known: all tokens in the state.
+    :param now_ms: the proposer's time. The state's clock can stay ahead after following a wrong
+        clock, and would make valid tokens look expired.
     """
     tokens = state.tokens
     for token in known:
-        if token.revoked and not token.expires_at_ms:  # by an older level: nobody knows when
+        if token.revoked and not token.expires_at_ms:  # Revoked at an older level, time unknown.
             tokens = tokens.insert(token.id, replace(token, expires_at_ms=now_ms))
         elif 0 < token.expires_at_ms <= now_ms - ENDED_KEPT_MS:
             tokens = tokens.remove(token.id)
@@ -65,7 +67,7 @@ def _forget(state: ClusterState, known: Iterable[TokenRecord], now_ms: int) -> C
 def revoke(
     state: ClusterState, command: c.Command, body: c.RevokeToken
 ) -> tuple[ClusterState, str]:
-    """Refuse a token from now on; revoking twice is as good as once."""
+    """Revoke a token. Idempotent."""
     token = state.tokens.get(body.id)
     if token is None:
         raise Refused(Code.NOT_FOUND, f"there is no token {body.id}", field="id")

@@ -1,7 +1,8 @@
-"""The rules by which a VM goes to the node that has its copy, and the permit with it.
+"""Failover rules: transfer a VM and its run permit to a node that has a replica.
 
-Nobody has seen the guest leave, as the source of a move does. So it takes the word of a person that
-the old host is off, or of that host that the guest is off and cannot start.
+Unlike in a migration, no source node has seen the guest leave. A failover therefore requires either
+an operator's confirmation that the old host is off, or that host's confirmation that the guest is
+off and cannot start.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ Step = tuple[ClusterState, str]
 
 
 def recover(state: ClusterState, command: c.Command, body: RecoverVm) -> Step:
-    """Give a VM to the holder of its copy, if it is still as it was when that was decided."""
+    """Fail a VM over to a replica, if the VM has not changed since the proposer's decision."""
     vm = permits.known(state, body.uuid)
     if vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
@@ -47,24 +48,24 @@ def recover(state: ClusterState, command: c.Command, body: RecoverVm) -> Step:
         raise Refused(Code.CONFLICT, f"node {vm.node} answers")
     if reason := why_not_recovered(state, vm, host_is_off=body.host_is_off):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
-    copy = vm.standby_on(body.node)
-    if copy is None or not copy.is_whole or copy.node == vm.node:
+    replica = vm.standby_on(body.node)
+    if replica is None or not replica.is_whole or replica.node == vm.node:
         raise Refused(Code.CONFLICT, f"node {body.node} has no whole copy of VM {vm.name}")
     overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
     cordoned = "" if overrides_cordon else why_cordoned(state, body.node)
     if reason := why_unknown(state, body.node) or cordoned:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
-    state = _with_recovered(state, vm, copy, power_there(vm, stays_off=body.stays_off is True))
+    state = _with_recovered(state, vm, replica, power_there(vm, stays_off=body.stays_off is True))
     if not body.forced:
-        affinity.check(state, command, vm, copy.node)
-    lacking = capacity.why_no_memory(state, copy.node, state.vms[vm.uuid])
+        affinity.check(state, command, vm, replica.node)
+    lacking = capacity.why_no_memory(state, replica.node, state.vms[vm.uuid])
     if lacking and state.placement_rules.enforced:
         raise Refused(Code.RESOURCE_EXHAUSTED, lacking, field="node")
     return state, vm.uuid
 
 
 def why_not_recovered(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
-    """Why a VM cannot start from any copy as things are; '' where it can."""
+    """Return why the VM cannot fail over to any replica now, or '' if it can."""
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
     if vm.moving is not UNSET and not host_is_off:
@@ -73,25 +74,30 @@ def why_not_recovered(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -
 
 
 def why_resolve_instead(state: ClusterState, vm: VmRecord) -> str:
-    """That the VM of a dead host is complete on the target of a migration; '' if it is not."""
+    """Return advice to resolve a migration if its target has the complete VM, or else ''."""
     if vm.moving is UNSET:
         return ""
-    one = state.operations[vm.moving]
-    if one.arrived is True and one.source == vm.node and not why_unknown(state, one.target):
+    migration = state.operations[vm.moving]
+    if (
+        migration.arrived is True
+        and migration.source == vm.node
+        and not why_unknown(state, migration.target)
+    ):
         return (
-            f"node {one.target} has VM {vm.name} whole, from a move that it waits to finish: "
-            f"blixard operation resolve {one.id} --host-is-off lets it go on, and loses nothing"
+            f"node {migration.target} has VM {vm.name} whole, from a move that it waits to finish: "
+            f"blixard operation resolve {migration.id} --host-is-off lets it go on, and loses "
+            "nothing"
         )
     return ""
 
 
 def power_there(vm: VmRecord, *, stays_off: bool = False) -> Power:
-    """The desired state after a failover. A paused guest boots, because its memory is lost."""
+    """Return the desired state after a failover. A paused guest boots, as its memory is lost."""
     return Power.STOPPED if stays_off or vm.power is Power.STOPPED else Power.RUNNING
 
 
 def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
-    """Whether a guest is stopped although its last power order, which is complete, was to run.
+    """Return whether a guest is stopped although its last, completed power request was to run.
 
     A failed VM does not count: the usual cause is the lost disk that a failover replaces.
     """
@@ -100,17 +106,21 @@ def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
 
 
 def newest(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
-    """The whole copies of a VM, the newest first; those on nodes that do not answer come last."""
+    """Return the VM's complete replicas, newest first. Replicas on unreachable nodes come last."""
     return sorted(
-        (one for one in vm.kept_standbys if one.is_whole and one.node != vm.node),
-        key=lambda one: (bool(why_unknown(state, one.node)), -one.taken_at_ms, one.node),
+        (replica for replica in vm.kept_standbys if replica.is_whole and replica.node != vm.node),
+        key=lambda replica: (
+            bool(why_unknown(state, replica.node)),
+            -replica.taken_at_ms,
+            replica.node,
+        ),
     )
 
 
 def saved_from(state: ClusterState, node: str) -> ClusterState:
-    """The state in which each VM of a node that is gone is where its newest copy is.
+    """Return the state in which each VM of a removed node has failed over to its newest replica.
 
-    They are off there: whoever removes a node has not said that its host is.
+    The VMs stay stopped, because removing a node does not confirm that its host is off.
     """
     for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
         if outlives_node(vm):
@@ -119,12 +129,12 @@ def saved_from(state: ClusterState, node: str) -> ClusterState:
 
 
 def outlives_node(vm: VmRecord) -> bool:
-    """Whether a VM stays when its node is removed."""
+    """Return whether the VM survives the removal of its node."""
     return not vm.deleting and vm.has_copy
 
 
 def as_recovered(state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: Power) -> VmRecord:
-    """The VM's record on the node that has this copy, with what is in it and what is at hand."""
+    """Return the VM's record after a failover, with only the disks and images still available."""
     spec = replace(vm.spec, disks=_replicated_disks(state, vm, copy))
     cdrom, drivers = vm.cdrom_sha256, vm.drivers_sha256
     if cdrom is not UNSET and not is_at_hand(state, cdrom, vm.node):
@@ -133,7 +143,7 @@ def as_recovered(state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: 
         spec, drivers = replace(spec, drivers=""), UNSET
     epoch = vm.permit_epoch + 1
     return replace(
-        standbys.without(vm, vm.node),  # that of an earlier recovery, which did not get through
+        standbys.without(vm, vm.node),  # Left by an earlier, unfinished failover.
         spec=spec,
         cdrom_sha256=cdrom,
         drivers_sha256=drivers,
@@ -159,13 +169,13 @@ def as_recovered(state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: 
 def _replicated_disks(
     state: ClusterState, vm: VmRecord, replica: StandbyRecord
 ) -> tuple[DiskSpec, ...]:
-    """The VM's volumes that are in the replica."""
+    """Return the VM's volumes that are in the replica."""
     disks = vm.spec.disks
     return tuple(disk for disk in disks if state.volumes[disk.volume].uuid in replica.volumes)
 
 
 def is_at_hand(state: ClusterState, sha256: str, lost: str) -> bool:
-    """Whether a content is whole on some other node that answers."""
+    """Return whether a reachable node other than `lost` has an undamaged replica of the image."""
     nodes = {node for image in state.images_of_content(sha256) for node in image.sources}
     return any(node != lost and not why_unknown(state, node) for node in nodes)
 
@@ -173,7 +183,7 @@ def is_at_hand(state: ClusterState, sha256: str, lost: str) -> bool:
 def _with_recovered(
     state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: Power
 ) -> ClusterState:
-    """The one rule by which a VM, the volumes in its copy and the permit go to the copy's node."""
+    """Transfer the VM, its replicated volumes and the run permit to the replica's node."""
     names = [disk.volume for disk in _replicated_disks(state, vm, copy)]
     state = fenced(state, vm, names, f"VM {vm.name} was recovered from its copy")
     new = as_recovered(state, state.vms[vm.uuid], copy, power)
@@ -181,22 +191,22 @@ def _with_recovered(
 
 
 def fenced(state: ClusterState, vm: VmRecord, volumes: Sequence[str], why: str) -> ClusterState:
-    """The state in which the VM's node must stop the guest and keep its disks as old disks.
+    """Return the state in which the VM's node must stop the guest and keep its disks as old disks.
 
     The caller gives the VM to another node, with the next epoch of the run permit.
 
     :param volumes: the names of the volumes that the VM gets on its new node.
-    :param why: the message of a migration that fails by this.
+    :param why: the message for an active migration of the VM, which fails as a result.
     """
     keepers = [vm.node]
     if vm.moving is not UNSET:
-        one = state.operations[vm.moving]
-        # The other end of a move may have the disks whole, and newer than any copy.
-        if one.state is OperationState.COMPLETING:
-            keepers.append(one.source)
-        elif one.arrived is True:
-            keepers.append(one.target)
-        state = operations.given_up(state, one, why)
+        migration = state.operations[vm.moving]
+        # The migration's other node may have complete disks that are newer than any replica.
+        if migration.state is OperationState.COMPLETING:
+            keepers.append(migration.source)
+        elif migration.arrived is True:
+            keepers.append(migration.target)
+        state = operations.given_up(state, migration, why)
     vm = state.vms[vm.uuid]
     for node in keepers:
         state = old_disks.left(operations.not_to_be_tidied(state, vm.uuid, node), vm, node, volumes)
@@ -204,7 +214,7 @@ def fenced(state: ClusterState, vm: VmRecord, volumes: Sequence[str], why: str) 
 
 
 def _with_volumes(state: ClusterState, names: Sequence[str], node: str) -> ClusterState:
-    """The state in which these volumes are a node's to look at."""
+    """Return the state in which the volumes belong to `node` and are reconciled again."""
     volumes = state.volumes
     for name in names:
         old = volumes[name]
@@ -213,7 +223,7 @@ def _with_volumes(state: ClusterState, names: Sequence[str], node: str) -> Clust
 
 
 def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Step:
-    """Take note that a VM has its disks; its guest may start."""
+    """Record that the replica was promoted to the VM's disks, so that the guest may start."""
     vm = permits.known(state, body.uuid)
     if vm.recovery is UNSET or not vm.recovering or body.epoch != vm.permit_epoch:
         raise Refused(Code.CONFLICT, f"VM {vm.name} does not wait for that copy")
@@ -224,28 +234,28 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Ste
 
 
 def awaits_copy(state: ClusterState, node: str, volume: str) -> bool:
-    """Whether a volume of a node gets its file from the copy of a VM."""
+    """Return whether a volume on the node gets its file from a replica, in a failover."""
     waiting = (vm for vm in state.vms_on(node) if vm.recovering)
     return any(disk.volume == volume for vm in waiting for disk in vm.spec.disks)
 
 
 def details(before: ClusterState, command: c.Command, body: RecoverVm) -> tuple[str, ...]:
-    """For the audit log: where from and where to, on whose word, and how old the copy was."""
+    """Return the audit fields: both nodes, the kind of confirmation and the replica's time."""
     vm = before.vms.get(body.uuid)
     if vm is None:
         return (f"to={body.node}",)
-    copy = vm.standby_on(body.node)
+    replica = vm.standby_on(body.node)
     return (
         f"from={vm.node}",
         f"to={body.node}",
         f"host_is_off={vm.node}" if body.host_is_off else "disk_lost",
-        *(() if copy is None else (_copy_of(copy.taken_at_ms),)),
+        *(() if replica is None else (_copy_of(replica.taken_at_ms),)),
         *(("forced",) if body.forced else ()),
     )
 
 
 def finished(before: ClusterState, command: c.Command, body: FinishRecovery) -> tuple[str, ...]:
-    """For the audit log: which copy it really was."""
+    """Return the audit fields: the time of the replica that was actually promoted."""
     return (_copy_of(body.copy_at_ms),)
 
 

@@ -1,4 +1,4 @@
-"""The table of VMs and all that is kept of it: who writes a VM does it here, and nowhere else."""
+"""The table of VMs and its indexes. Every write of a VM record must go through this module."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.state.cluster import ClusterState
 
 
 def put(state: ClusterState, vm: VmRecord) -> ClusterState:
-    """The state with a new VM, or with one as it is from now on."""
+    """Return the state with the VM added or updated."""
     old = state.vms.get(vm.uuid)
     if old is None:
         return _added(state, vm)
@@ -47,14 +47,14 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
 def with_loads(
     state: ClusterState, had: dict[str, loads.Load], has: dict[str, loads.Load]
 ) -> ClusterState:
-    """The state in which a VM takes something else of nodes, and is as it was for the rest."""
+    """Return the state after a VM's load changes from `had` to `has` while its record does not."""
     return replace(state, **_loads(state, had, has))
 
 
 def _loads(
     state: ClusterState, had: dict[str, loads.Load], has: dict[str, loads.Load]
 ) -> dict[str, object]:
-    """What follows from it that a VM takes something else."""
+    """Return the state fields to replace when a VM's load changes from `had` to `has`."""
     if had == has:
         return {}
     now = loads.moved(state.loads, had, has)
@@ -81,7 +81,7 @@ def _added(state: ClusterState, vm: VmRecord) -> ClusterState:
 
 
 def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
-    """The state without a VM that it has."""
+    """Return the state without the VM, which must exist."""
     vms = state.vms.remove(vm.uuid)
     return replace(
         state,
@@ -100,7 +100,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
 
 
 def filled(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
-    """The state with these VMs and no others. Its operations have to be there already."""
+    """Return the state with exactly these VMs. The state must already contain their operations."""
     table = {vm.uuid: vm for vm in vms}
     taken = loads.index(table.values(), state.operations)
     return replace(
@@ -121,5 +121,5 @@ def filled(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
 
 
 def with_nodes(state: ClusterState, nodes: HashTrieMap[str, NodeRecord]) -> ClusterState:
-    """The state with other nodes, or some that have more or less memory."""
+    """Return the state after nodes were added or removed, or their memory changed."""
     return replace(state, nodes=nodes, fullness=fullness.index(nodes, state.loads))

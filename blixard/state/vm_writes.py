@@ -1,31 +1,34 @@
-"""Which VMs were written last: so who follows the table need not look at all of them. Pure."""
+"""Tracks the most recently written VMs, so that watchers need not scan the whole VM table."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 
 KEPT = 32
-"""Who is further behind looks at all, and that is then shared among so many changes."""
+"""The number of writes tracked. A watcher further behind does one full scan for all of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class VmWrites:
-    """The last versions of the table, oldest first, and the VM that made each from the one before.
+    """The latest versions of the VM table, oldest first, and the VM written in each version.
 
-    All are equal: how a state came about is no part of it, and differs between nodes.
+    All instances compare equal, because the history is not part of the state and differs between
+    nodes.
     """
 
     tables: tuple[object, ...] = field(default=(), compare=False, repr=False)
     uuids: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
     def after(self, old: object, new: object, uuid: str) -> VmWrites:
-        """With one more: the table `new` is `old` but for that VM."""
+        """Return the history with one more write: table `new` differs from `old` only in that
+        VM.
+        """
         if not self.tables or self.tables[-1] is not old:
             return VmWrites((old, new), (uuid,))
         return VmWrites((*self.tables[-KEPT:], new), (*self.uuids[1 - KEPT :], uuid))
 
     def between(self, old: object, new: object) -> tuple[str, ...] | None:
-        """The VMs in which two tables may differ; None where that is not known."""
+        """Return the UUIDs of the VMs that may differ between two tables, or None if unknown."""
         if old is new:
             return ()
         if self.tables and self.tables[-1] is new:

@@ -1,4 +1,4 @@
-"""The rules for VMs."""
+"""Rules for creating, changing and deleting VMs, and for the reports of their nodes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ Step = tuple[ClusterState, str]
 
 
 def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
-    """A new VM: name and UUID free, image and node there, memory not above the node's."""
+    """Create a VM. Its name and UUID must be free, its image must exist, and it must fit its
+    node.
+    """
     vm = body.vm
     if (other := state.vm(vm.name)) is not None:
         being = "is being deleted" if other.deleting else "exists"
@@ -47,7 +49,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
     if command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_named(state, None, vm)
     _fits(state, vm.node, vm.spec)
-    if vm.clone_of is UNSET:  # its disk is copied where it is
+    if vm.clone_of is UNSET:  # A clone must be on its source's node.
         affinity.check(state, command, vm, vm.node)
     clones.check_source(state, vm)
     if vm.report.power_generation or vm.deleting:
@@ -75,7 +77,9 @@ def _fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
-    """A new spec or power order, if the VM is still as it was when that was decided."""
+    """Change a VM's spec or power state, if the VM has not changed since the proposer's
+    decision.
+    """
     vm = _living(state, body.uuid)
     if vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
@@ -123,9 +127,10 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
     if body.platform is not UNSET:
         changed = _on_platform(state, vm, changed, body.platform)
     if body.disk_bytes or changed.config_revision != vm.config_revision:
-        permits.check_idle(state, vm)  # what the target was made ready for stays as it is
+        permits.check_idle(state, vm)  # A migration's target was prepared for the old spec.
     if command.level >= c.TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
-        # Its node may just start it as it was, and has not said so yet: its next report will.
+        # The node may be starting the guest with the old spec and not have reported it yet. Assume
+        # the old size until the next report.
         has = taken(vm)
         if has != taken(changed):
             presumed = replace(vm.report, vcpus=has.vcpus, memory_mib=has.memory_mib)
@@ -162,12 +167,14 @@ def _new_user_data(vm: VmRecord, command: c.Command, given: Sealed | None) -> Se
 
 
 def _disc(vm: VmRecord, body: c.ChangeVm) -> str | UnsetType:
-    """The content of the CD-ROM drive; what is in it stays the same content."""
+    """Return the SHA-256 of the CD-ROM image. An unchanged image name keeps its content."""
     return vm.cdrom_sha256 if body.spec.cdrom == vm.spec.cdrom else body.cdrom_sha256 or UNSET
 
 
 def _renamed(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
-    """The VM under a free name; its host name stays, as everything that the guest knows."""
+    """Return the VM under a new, unused name. Nothing changes in the guest, including its host
+    name.
+    """
     if (other := state.vm(name)) is not None:
         being = "is being deleted" if other.deleting else "exists"
         raise Refused(Code.ALREADY_EXISTS, f"VM {name} {being} already", field="new_name")
@@ -175,7 +182,7 @@ def _renamed(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
 
 
 def _fixed(field: Field, vm: VmRecord, command: c.Command, body: c.ChangeVm) -> bool:
-    """Whether a field may not change by this command; the disk only with its new size."""
+    """Return whether the command may not change the field. `disk_mib` requires `disk_bytes`."""
     if field.changes_from_level > command.level or (
         field.name == "disk_mib" and not body.disk_bytes
     ):
@@ -184,7 +191,7 @@ def _fixed(field: Field, vm: VmRecord, command: c.Command, body: c.ChangeVm) -> 
 
 
 def _redefined(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecord:
-    """The new record with the revisions that follow from the `fields` that differ in its spec."""
+    """Return `new` with its revisions updated for the spec `fields` that changed."""
     if not any(redefines(field, old.spec, new.spec) for field in fields):
         return new
     reboot = any(change_of(field, old.spec, new.spec) is Change.REBOOT for field in fields)
@@ -196,7 +203,7 @@ def _redefined(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecor
 
 
 def _on_platform(state: ClusterState, old: VmRecord, new: VmRecord, number: int) -> VmRecord:
-    """The new record with that platform, which a guest gets at a start alone; 0 for none."""
+    """Return `new` with CPU baseline `number` (0 for none), which applies at the next start."""
     platform = number or UNSET
     platforms.check(state, platform)
     if platform == old.platform:
@@ -206,12 +213,12 @@ def _on_platform(state: ClusterState, old: VmRecord, new: VmRecord, number: int)
 
 
 def _orders(body: c.ChangeVm) -> int:
-    """A restart is two orders: off, then on."""
+    """Return how many power generations the change takes. A restart takes two: off, then on."""
     return 2 if body.action is PowerAction.RESTART else 1
 
 
 def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> Step:
-    """Order removal; repeating the order changes how it stops the guest, nothing else."""
+    """Mark a VM for deletion. Repeating the command only changes how the guest is stopped."""
     vm = permits.known(state, body.uuid)
     if body.expect_revision not in {0, vm.revision}:
         raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
@@ -227,7 +234,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> Step:
 
 
 def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> Step:
-    """Forget a VM that its node has removed."""
+    """Remove the record of a VM that its node has deleted."""
     vm = permits.known(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
@@ -235,7 +242,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> Step:
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> Step:
-    """Take over what the owning node sees, if the transition is legal."""
+    """Record the observed state that the VM's node reports, if the transition is legal."""
     vm = permits.known(state, body.uuid)
     if not may_follow(vm.report.state, body.report.state):
         raise Refused(
@@ -248,7 +255,7 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> Step:
 
 
 def seal(state: ClusterState, command: c.Command, body: c.SealVm) -> Step:
-    """Take over the sealed form of user-data; what the guest sees stays the same."""
+    """Replace plaintext user-data with its sealed form. The guest sees no difference."""
     vm = permits.known(state, body.uuid)
     if not vm.spec.user_data:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} holds no secret in the clear")
@@ -257,7 +264,7 @@ def seal(state: ClusterState, command: c.Command, body: c.SealVm) -> Step:
 
 
 def note_guest_access(state: ClusterState, command: c.Command, body: c.NoteGuestAccess) -> Step:
-    """Nothing but a place in the log: the VM must be there, and its node says it."""
+    """Check that the VM exists and change nothing. The command only produces an audit record."""
     vm = _living(state, body.uuid)
     return state, vm.uuid
 

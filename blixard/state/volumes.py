@@ -1,4 +1,4 @@
-"""The rules for volumes, and for the disks and the CD-ROM drive that tie VMs to them."""
+"""Rules for volumes, and for attaching volumes and CD-ROM images to VMs."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ Step = tuple[ClusterState, str]
 
 
 def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> Step:
-    """A new volume: its name is free, its node there."""
+    """Create a volume. Its name must be free and its node must exist."""
     return _added(state, body.volume, "name"), body.volume.name
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Step:
-    """A volume's new size, if the volume is still as it was when that was decided."""
+    """Grow a volume, if the volume has not changed since the proposer's decision."""
     volume = _known(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} changed meanwhile")
@@ -38,7 +38,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Ste
 
 
 def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Step:
-    """Order removal, unless a VM has the volume."""
+    """Mark a volume for deletion, unless a VM holds the volume."""
     volume = _known(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} changed meanwhile")
@@ -57,14 +57,17 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Ste
 def its_node(
     state: ClusterState, command: c.Command, body: c.RemoveVolume | c.ReportVolume
 ) -> None:
-    """:raises Refused: PERMISSION_DENIED where the volume is not the proposing node's."""
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the volume belongs to another node.
+    """
     volume = _same(state, body)
     if volume.node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, f"volume {volume.name} belongs to {volume.node}")
 
 
 def remove(state: ClusterState, command: c.Command, body: c.RemoveVolume) -> Step:
-    """Forget a volume whose file its node has removed."""
+    """Remove the record of a volume whose file its node has deleted."""
     volume = _same(state, body)
     if not volume.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"volume {volume.name} is not being deleted")
@@ -72,13 +75,13 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVolume) -> Ste
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVolume) -> Step:
-    """Take over what the owning node sees."""
+    """Record the observed state that the volume's node reports."""
     volume = _same(state, body)
     return _put(state, replace(volume, report=body.report)), volume.name
 
 
 def release(state: ClusterState, command: c.Command, body: c.ReleaseVolumes) -> Step:
-    """The guest holds none of the volumes that were taken out of its VM's spec."""
+    """Record that the guest has released all volumes that were removed from the VM's spec."""
     vm = permits.known(state, body.uuid)
     if vm.config_revision != body.config_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
@@ -88,9 +91,9 @@ def release(state: ClusterState, command: c.Command, body: c.ReleaseVolumes) -> 
 def tie(
     state: ClusterState, old: VmRecord | None, new: VmRecord, fresh: tuple[VolumeRecord, ...]
 ) -> tuple[ClusterState, VmRecord]:
-    """The state with the volumes of a new or changed VM made, grown and held for it.
+    """Create, grow and attach the volumes of a new or changed VM. Return the state and the VM.
 
-    Whatever the decision did not see is a conflict, and decided anew.
+    Any change that the proposer did not see is a conflict, and the proposer decides again.
     """
     if new.cdrom_sha256 is not UNSET and state.image_by_content(new.cdrom_sha256) is None:
         raise Refused(
@@ -100,7 +103,7 @@ def tie(
         return state, new
     for volume in fresh:
         state = _added(state, replace(volume, tenant=new.tenant), "spec.disks")
-    holders = state.volume_holders()  # once: it goes through all VMs
+    holders = state.volume_holders()  # Called only once, because it scans all VMs.
     for disk in new.spec.disks:
         volume = _attachable(state, disk.volume, new, holders.get(disk.volume))
         if disk.size_mib < volume.size_mib:
@@ -139,7 +142,7 @@ def _with_detaching(old: VmRecord | None, new: VmRecord) -> VmRecord:
 
 
 def _grown(state: ClusterState, volume: VolumeRecord, size_mib: int) -> ClusterState:
-    """The larger volume, and its size in the spec of the VM that has it."""
+    """Return the state with the volume grown, also in the spec of the VM that holds the volume."""
     vm = state.volume_holder(volume.name)
     if vm is not None:
         permits.check_idle(state, vm)
@@ -182,7 +185,7 @@ def _known(state: ClusterState, name: str) -> VolumeRecord:
 
 
 def _same(state: ClusterState, body: c.RemoveVolume | c.ReportVolume) -> VolumeRecord:
-    """The volume that a node speaks of, not a later one of the same name."""
+    """Return the volume that the command refers to, not a later volume with the same name."""
     volume = _known(state, body.name)
     if volume.uuid != body.uuid:
         message = f"volume {body.name} with UUID {body.uuid} is gone"

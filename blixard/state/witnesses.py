@@ -1,7 +1,8 @@
-"""The rule for who has found an image's manifest to be that of its SHA-256: decision 66.
+"""Records which nodes have confirmed that a manifest matches an image's SHA-256 (decision 66).
 
-A node keeps a manifest only where it has hashed the whole file itself, or where the manifest was
-confirmed already. So of two nodes that name the same one for their copies, one may lie.
+A node keeps a manifest only if it has hashed the complete file itself, or if the manifest was
+already confirmed. Two nodes that report the same manifest therefore confirm it even if one of them
+lies.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from blixard.model import command as c
 from blixard.model.record import ImageRecord
 
 NEEDED = 2
-"""So many witnesses confirm a manifest."""
+"""The number of witnesses that confirm a manifest."""
 
 
 def witnessed(image: ImageRecord, command: c.Command, manifest: object) -> ImageRecord:
-    """The record when the proposer has said which manifest its own copy has."""
+    """Return the record with the proposer as a witness, if its replica has the same manifest."""
     known = image.witnesses or ()
     counts = command.level >= c.WITNESSES_LEVEL and image.manifest and manifest == image.manifest
     if not counts or command.proposer in known or len(known) >= NEEDED:
@@ -27,6 +28,8 @@ def witnessed(image: ImageRecord, command: c.Command, manifest: object) -> Image
 
 
 def is_confirmed(records: Iterable[ImageRecord], manifest: str) -> bool:
-    """Whether enough nodes have named a manifest, under whichever names of its content."""
-    named = {node for one in records if one.manifest == manifest for node in one.witnesses or ()}
+    """Return whether enough nodes have reported the manifest, under any name of the content."""
+    named = {
+        node for image in records if image.manifest == manifest for node in image.witnesses or ()
+    }
     return len(named) >= NEEDED
