@@ -1,1 +1,19 @@
-"""Makes each node's guests match the replicated state."""
+"""The control loops that bring each node's guests, volumes and images to the desired state.
+
+Each loop watches the replicated state, acts, and proposes the result as a command. Most decisions
+are pure functions, separate from the loops that do the I/O. The daemon passes each loop its
+dependencies in a ports object. Some loops act only on the leader: membership, liveness, batch
+operations and migration deadlines. Start with `blixard.reconcile.loop`, `blixard.reconcile.worker`
+and `blixard.reconcile.plan`.
+
+A request to start a VM takes this path once its command is applied:
+
+1. `ReconcileLoop` sees the new revision of the VM's record and wakes the VM's `Worker`.
+2. The worker takes the VM's lock and reads the domain's observed state from the hypervisor.
+3. `plan` compares the record with the observation and returns one step, here START.
+4. The worker makes sure that the image is on this node and that the node has the run permit.
+5. The worker starts the domain, observes it again, and proposes a `ReportVm` command.
+
+Every step is planned from the current record and a fresh observation, so after a crash the worker
+continues in the same way as after any other step.
+"""

@@ -1,7 +1,8 @@
-"""Which addresses a node has to give to a VM's interfaces on network nat. Pure.
+"""Decides which addresses a node must assign to a VM's interfaces on the `nat` network. Pure.
 
-Most have theirs from the decision that made them. Those are left that a guest had leased before
-addresses were the cluster's own, and those of a VM that came from a node with another subnet.
+Most interfaces get their address when they are created. This module covers the rest: addresses that
+a guest leased before the cluster managed addresses, and VMs that came from a node with another
+subnet.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from blixard.vm.backend import Observation
 
 
 def due(state: ClusterState, record: VmRecord, seen: Observation | None) -> GiveAddresses | None:
-    """The addresses to give to a VM of this node; None where each interface has its own."""
+    """Return the command that assigns a VM's missing addresses, or None if none can be assigned."""
     node = state.nodes.get(record.node)
     if state.level < ADDRESSES_LEVEL or node is None or not node.nat_subnet or record.deleting:
         return None
@@ -50,13 +51,18 @@ def _address(
     leased: Mapping[str, str] | None,
     taken: set[str],
 ) -> str:
-    """:param leased: by MAC; None while the guest is off."""
-    before = nic.address is UNSET  # its node has chosen so far
-    if before and leased is not None:
-        has = leased.get(nic.mac, "")
-        if not has:
-            return ""  # it may be about to get one, or have no use for it
-        if is_guests(node.nat_subnet or "", has) and is_free_at(state, has, record.uuid, node.name):
-            return has
-        # Two guests with one identifier were leased the same one.
-    return drawn(state, node, record.uuid, nic.mac, taken, nodes_own=before) or ""
+    """Return the address for one interface, or '' if none can be assigned yet.
+
+    :param leased: the guest's DHCP leases by MAC address; None while the guest is off.
+    """
+    unmanaged = nic.address is UNSET  # Predates cluster-managed addresses.
+    if unmanaged and leased is not None:
+        lease = leased.get(nic.mac, "")
+        if not lease:
+            return ""  # The guest may be about to lease an address, or may not need one.
+        if is_guests(node.nat_subnet or "", lease) and is_free_at(
+            state, lease, record.uuid, node.name
+        ):
+            return lease
+        # Two guests with the same DHCP client identifier leased the same address.
+    return drawn(state, node, record.uuid, nic.mac, taken, nodes_own=unmanaged) or ""

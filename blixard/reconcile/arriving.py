@@ -1,4 +1,4 @@
-"""The target's part in the move of a VM: make ready, let it in, let it go on."""
+"""The target's side of a migration: prepare for the VM, admit the source, resume the guest."""
 
 from __future__ import annotations
 
@@ -30,12 +30,14 @@ from blixard.vm.migration_sockets import sockets_of
 _log = structlog.get_logger(__name__)
 
 OUTSTANDING_SECONDS = 1.0
-"""So long a guest that is here whole waits for its permit before the state says so: usually it has
-one at once, and each word is an entry of the log."""
+"""How long a fully transferred guest waits for its run permit before the target reports this.
+
+The permit usually arrives at once, and each report is a log entry.
+"""
 
 
 class Arrival:
-    """What this node keeps for one operation that brings a VM here. Close it in any case."""
+    """The target's resources for one incoming migration. Must always be closed."""
 
     def __init__(self, ports: MigrationPorts) -> None:
         self._ports = ports
@@ -43,75 +45,83 @@ class Arrival:
         self._berth: Berth | None = None
 
     def withdraw(self) -> bool:
-        """Let nobody in on what was made ready so far. Whether that was still on offer."""
+        """Withdraw the current preparation from the source. Return whether it was still unused."""
         berth, self._berth = self._berth, None
         return berth is not None
 
-    async def receive(self, one: OperationRecord, vm: VmRecord) -> None:
-        """Make ready, and say so.
+    async def receive(self, operation: OperationRecord, vm: VmRecord) -> None:
+        """Prepare this node for the VM and advance the migration to TRANSFERRING.
 
-        :raises BlixardError: why the VM cannot come here.
+        :raises BlixardError: if the VM cannot migrate to this node.
         """
         await self._held.aclose()
         vms = self._ports.vms
         disks, sizes = self._volumes(vm)
-        here = arrived(vms.state(), replace(vm, node=one.target))
+        local_vm = arrived(vms.state(), replace(vm, node=operation.target))
         domain = await self._held.enter_async_context(
-            wanted(vms, here, disks, lambda image: self._told(one, image), Priority.MIGRATION)
+            wanted(
+                vms, local_vm, disks, lambda image: self._told(operation, image), Priority.MIGRATION
+            )
         )
-        self._ports.permits.admit(vm.uuid, one.id)
+        self._ports.permits.admit(vm.uuid, operation.id)
         domain = replace(domain, name=await available_name(vms.backend, vm))
-        sockets, live = sockets_of(domain.name, one.id), one.way is MigrationWay.LIVE
+        sockets, live = sockets_of(domain.name, operation.id), operation.way is MigrationWay.LIVE
         self._berth = await self._ports.guests.receive(domain, sizes, sockets, live=live)
-        await advance(self._ports, one, OperationState.TRANSFERRING)
+        await advance(self._ports, operation, OperationState.TRANSFERRING)
 
-    async def admit(self, one: OperationRecord) -> bytes:
-        """The offer for its source, once: what an attempt has left on a disk shows through.
+    async def admit(self, operation: OperationRecord) -> bytes:
+        """Return the encoded offer for the source.
 
-        :raises BlixardError: UNAVAILABLE where this node has to make ready again.
+        Each preparation is offered only once, because data from an earlier attempt would remain
+        visible in the disks.
+
+        :raises BlixardError: UNAVAILABLE if this node must prepare again.
         """
         berth, self._berth = self._berth, None
         if berth is None:
-            why = f"node {one.target} has to make ready again"
+            why = f"node {operation.target} has to make ready again"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
-        sockets = sockets_of(berth.name, one.id)  # AppArmor matches them by the domain's name
-        tunnel = await self._ports.tunnels.admit(one.source, one.id, sockets)
+        sockets = sockets_of(berth.name, operation.id)  # AppArmor matches them by the domain's name
+        tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
         return encode(Offer(berth=berth, sockets=sockets, tunnel=tunnel))
 
-    async def watch(self, one: OperationRecord) -> None:
-        """Say that the guest is here whole, if it still has no permit after a while."""
+    async def watch(self, operation: OperationRecord) -> None:
+        """Report that the guest has fully arrived, if its run permit does not follow promptly."""
         guests = self._ports.guests
-        if one.arrived is True or not await guests.has_arrived(one.vm, persist=False):
+        if operation.arrived is True or not await guests.has_arrived(operation.vm, persist=False):
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(OUTSTANDING_SECONDS):
                 async for _ in self._ports.vms.watch():
-                    if self._ports.vms.state().operations.get(one.id) != one:
+                    if self._ports.vms.state().operations.get(operation.id) != operation:
                         return
-        if not await guests.has_arrived(one.vm, persist=True):
+        if not await guests.has_arrived(operation.vm, persist=True):
             return
-        message = f"whole on {one.target}, and waits for {one.source} to say that it is gone there"
-        await advance(self._ports, one, one.state, message, arrived=True)
+        message = (
+            f"whole on {operation.target}, and waits for {operation.source} to say that it is "
+            "gone there"
+        )
+        await advance(self._ports, operation, operation.state, message, arrived=True)
 
-    async def go_on(self, one: OperationRecord, vm: VmRecord) -> None:
-        """Let the guest run here, as its VM's node."""
+    async def go_on(self, operation: OperationRecord, vm: VmRecord) -> None:
+        """Let the guest run here, now that this node owns the VM, and complete the migration."""
         begun = time.monotonic()
         self._ports.permits.grant(vm.uuid, vm.permit_epoch)
-        if runs_there(one, vm):
+        if runs_there(operation, vm):
             await self._ports.vms.backend.start(vm.uuid)
-        stood = one.progress.downtime_ms + round((time.monotonic() - begun) * 1000)
-        self._ports.permits.dismiss(vm.uuid, one.id)
-        clear_way(one)
-        total = one.progress.bytes_total
-        progress = replace(one.progress, bytes_done=total, downtime_ms=stood)
-        await advance(self._ports, one, OperationState.COMPLETED, progress=progress)
+        downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - begun) * 1000)
+        self._ports.permits.dismiss(vm.uuid, operation.id)
+        clear_way(operation)
+        total = operation.progress.bytes_total
+        progress = replace(operation.progress, bytes_done=total, downtime_ms=downtime_ms)
+        await advance(self._ports, operation, OperationState.COMPLETED, progress=progress)
 
     async def close(self) -> None:
-        """Give back what was held for the guest."""
+        """Release the images that were held for the guest."""
         await self._held.aclose()
 
     def _volumes(self, vm: VmRecord) -> tuple[tuple[Disk, ...], dict[str, int]]:
-        """The VM's volumes as they will be here, and their sizes in bytes."""
+        """Return the VM's volumes as disks on this node, and their sizes in bytes."""
         known = self._ports.vms.state().volumes
         disks = tuple(
             self._ports.vms.volumes.disk(known[disk.volume], read_only=disk.read_only)
@@ -119,26 +129,26 @@ class Arrival:
         )
         return disks, {disk.volume: known[disk.volume].size_mib * MIB for disk in vm.spec.disks}
 
-    def _told(self, one: OperationRecord, image: str) -> Told:
+    def _told(self, operation: OperationRecord, image: str) -> Told:
         last = float("-inf")
 
         async def tell(transfer: Transfer) -> None:
             nonlocal last
             if time.monotonic() - last >= PROGRESS_SECONDS:
                 last = time.monotonic()
-                await advance(self._ports, one, one.state, said(image, transfer))
+                await advance(self._ports, operation, operation.state, said(image, transfer))
 
         return tell
 
 
-def clear_way(one: OperationRecord) -> None:
-    """Remove an operation's sockets on this host: a daemon that was killed has left them."""
-    migration_sockets.remove(sockets_of(one.name, one.id))
+def clear_way(operation: OperationRecord) -> None:
+    """Remove the migration's sockets on this host, which a killed daemon may have left behind."""
+    migration_sockets.remove(sockets_of(operation.name, operation.id))
 
 
 async def advance(
     ports: MigrationPorts,
-    one: OperationRecord,
+    operation: OperationRecord,
     state: OperationState,
     message: str = "",
     *,
@@ -146,19 +156,19 @@ async def advance(
     arrived: bool | None = None,
     sends: bool = False,
 ) -> bool:
-    """Say how far an operation is. False where it is somewhere else by now."""
+    """Propose a migration's progress. Return False if refused, usually because it is stale."""
     body = AdvanceOperation(
-        id=one.id,
-        seen=one.state,
+        id=operation.id,
+        seen=operation.state,
         state=state,
         message=message,
         progress=progress,
         arrived=arrived,
-        turn=one.turn,
+        turn=operation.turn,
         sends=sends,
     )
     outcome = await ports.vms.propose(body)
     if outcome.code is None:
         return True
-    _log.info("operation moved on", operation=one.id, to=state.value, reason=outcome.message)
+    _log.info("operation moved on", operation=operation.id, to=state.value, reason=outcome.message)
     return False

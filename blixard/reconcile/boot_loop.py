@@ -1,13 +1,13 @@
-"""What a node does about its VMs before anything else, after each start of the daemon.
+"""Startup of a node's VM reconciliation, including autostart after a host boot.
 
-It waits until a majority has said how things stand: a VM that it knows as its own may run on
-another node by now. Guests that run are not touched meanwhile.
+After each start of the daemon, the loop first waits for a quorum to confirm the state, because a VM
+that this node believes to own may have failed over. Running guests are not touched meanwhile.
 
-Where the host has booted, it notes which VMs were on, before a look at the hypervisor makes them
-reported as off, and orders them to run. The note is a file of this node. An order is a command that
-counts only if the VM had no other since, so that a crash between two steps neither loses a start
-nor repeats one. Whose turn it is not yet is held back. A cordoned node orders none: they start once
-it takes VMs again.
+If the host has booted, the loop records in a local file which VMs must start. It does so before
+reconciliation can report those VMs as off. It then proposes a start for each, which is valid only
+if the VM has had no other power change since. A crash between two steps therefore neither loses nor
+repeats a start. VMs later in the autostart order are held back. On a cordoned node, the VMs start
+only after the node is uncordoned.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ RETRY_SECONDS = 1.0
 
 
 class BootLoop:
-    """Runs until it is done, or closed.
+    """Runs until all due VMs have been released to start, or until closed.
 
-    :param boot_id: the kernel's, of this boot.
-    :param note: the file to keep the note in.
-    :param begin: has the node work on its VMs.
-    :param ring: has it look at one of them.
-    :param on_failure: hears of a defect in the loop itself.
+    :param boot_id: the kernel's boot ID.
+    :param note: the file that records the boot and the VMs that are due.
+    :param begin: starts the reconciliation of the node's VMs.
+    :param ring: wakes the worker of the VM with the given UUID.
+    :param on_failure: called if the loop itself crashes.
     """
 
     def __init__(
@@ -67,11 +67,11 @@ class BootLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin; the engine must have started."""
+        """Start the loop. The consensus engine must have started."""
         self._task = spawn(self._run(), name="boot", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop; the next start goes on."""
+        """Stop the loop. The daemon's next start continues from the file."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
@@ -85,33 +85,35 @@ class BootLoop:
             _log.info("the host has booted: VMs start again", vms=len(boot.due), waits_for=waits)
         await self._keep(boot, known)
         changes = await self._changes()
-        boot, wait = await self._go_on(boot)  # before anybody reports them as off
+        boot, wait = await self._go_on(boot)  # Before any worker reports the VMs as off.
         self._begin()
         while boot.due:
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait):
                     if await anext(changes, None) is None:
-                        return  # the node stops
+                        return  # The node is stopping.
             changes = await self._changes()
             boot, wait = await self._go_on(boot)
 
     async def _changes(self) -> AsyncIterator[int]:
-        """Those from now on. Asked for before the state is read, so that none is missed."""
+        """Subscribe to future changes. Call this before reading the state, so that none is
+        missed.
+        """
         changes = self._ports.watch()
-        await anext(changes, None)  # how it is now
+        await anext(changes, None)  # Skip the item for the current state.
         return changes
 
     async def _hear_a_majority(self) -> None:
-        told = False
+        warned = False
         while True:
             try:
                 await self._ports.read_index()
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     raise
-                if not told:
+                if not warned:
                     _log.warning("VMs wait until most voters are up", error=str(error))
-                told = True
+                warned = True
                 await asyncio.sleep(RETRY_SECONDS)
             else:
                 return
@@ -121,14 +123,15 @@ class BootLoop:
         return asyncio.get_running_loop().time()
 
     def _vms(self, due: Iterable[str] = ()) -> dict[str, VmRecord]:
-        """Those of this node, and those that are due and were moved away since the boot."""
+        """Return this node's VMs, and the VMs in `due` that have left the node since the boot."""
         state = self._ports.state()
         gone = {uuid: state.vms[uuid] for uuid in due if uuid in state.vms}
         return gone | {vm.uuid: vm for vm in state.vms_on(self._ports.node)}
 
     async def _go_on(self, boot: Boot) -> tuple[Boot, float | None]:
-        """Order what is due, and let those start whose turn it is: what is left, and how long to
-        wait at most.
+        """Propose the due starts and release the next VMs in the autostart order.
+
+        Return the remaining work and the maximum number of seconds to wait.
         """
         try:
             left = await self._ordered(still_due(boot, self._vms(boot.due)))
@@ -142,10 +145,10 @@ class BootLoop:
         return left, 0.0 if turn.vms else turn.wait_seconds
 
     async def _ordered(self, boot: Boot) -> Boot:
-        """Order each VM to run that has no order yet, but for those that an operation has.
+        """Propose a start for each due VM that has had no power change and is not migrating.
 
-        On a cordoned node only those start that somebody had ordered on before, and whose order was
-        not carried out yet: the node's drain waits for them.
+        On a cordoned node, only VMs whose earlier start is still pending are started, because the
+        node's drain waits for them.
         """
         while True:
             vms = self._vms(boot.due).values()
@@ -155,11 +158,11 @@ class BootLoop:
             boot = without(boot, {vm.uuid for vm in new if await self._is_refused(vm)})
 
     def _has_to_wait(self, vm: VmRecord) -> bool:
-        """Whether a VM starts only once the node takes VMs again."""
+        """Return whether the VM must wait until the node is uncordoned."""
         return vm.settled and self._ports.node in self._ports.state().cordons
 
     def _hold(self, boot: Boot) -> None:
-        """Hold back those that wait for their turn, and have the others looked at."""
+        """Hold back the VMs that are still due, and wake the workers of the released VMs."""
         free = self._ports.held - boot.due.keys()
         self._ports.held.clear()
         self._ports.held.update(boot.due)
@@ -167,7 +170,9 @@ class BootLoop:
             self._ring(uuid)
 
     async def _is_refused(self, vm: VmRecord) -> bool:
-        """Order a VM to run. One that somebody has just changed is looked at again."""
+        """Propose a VM's start and return whether it was refused for good. Conflicts are
+        retried.
+        """
         body = ChangeVm(
             uuid=vm.uuid,
             expect_revision=vm.revision,
@@ -187,7 +192,7 @@ class BootLoop:
             return
         try:
             await in_thread(lambda: write_private(self._note, msgspec.json.encode(boot)))
-        except OSError as error:  # a full disk, say: what is due is in memory
+        except OSError as error:  # For example a full disk. The due VMs are still known in memory.
             _log.error("cannot note which VMs are to start", path=str(self._note), error=str(error))
 
     def _read(self) -> Boot | None:

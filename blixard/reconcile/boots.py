@@ -1,6 +1,7 @@
-"""Which VMs are to be on again after a boot of their host, and whose turn it is. Pure.
+"""Autostart: decides which VMs start after a host boot, and in which order. Pure.
 
-All of them are ordered to run at once. Their starts are held back until it is their turn.
+The desired state of all these VMs is set to running at once. The actual starts are held back
+according to the autostart order.
 """
 
 from __future__ import annotations
@@ -15,17 +16,18 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
 
 PATIENCE_SECONDS = 60.0
-"""How long those with a higher order wait for a VM that does not come to run, nor fails."""
+"""How long VMs later in the order wait for a VM that neither starts nor fails."""
 
 _ON = {VmState.RUNNING, VmState.PAUSED}
 _FOR_GUESTS_THAT_ARE_ON = {PowerAction.RESUME, PowerAction.RESET}
 
 
 class Boot(Value, frozen=True):
-    """One boot of a host, and what is left to do of it.
+    """One boot of a host, with the autostarts that remain.
 
-    `due`: UUID of each VM that is to be on again and has not had its turn -> its power generation
-    when that was noted. The first newer one is the order to run, or a caller's, which stands.
+    `due` maps the UUID of each VM that still waits to start to its power generation when the boot
+    was recorded. The next generation is either the autostart or a caller's request, which takes
+    precedence.
     """
 
     id: str
@@ -33,11 +35,11 @@ class Boot(Value, frozen=True):
 
 
 def noted(known: Boot | None, boot_id: str, vms: Iterable[VmRecord]) -> Boot:
-    """The boot that the host is in, whose VMs nobody has looked at since.
+    """Return the record of the current boot. Call this before the VMs are reconciled.
 
-    :param known: what was noted last; None by a version that noted nothing, which then cannot tell
-        whether the host has booted since.
-    :param vms: those of the host, as they were reported last.
+    :param known: the last stored record. None after an upgrade from a version that stored none; it
+        is then unknown whether the host has booted, and no VM is due.
+    :param vms: the host's VMs, as last reported.
     """
     if known is None:
         return Boot(id=boot_id)
@@ -48,12 +50,15 @@ def noted(known: Boot | None, boot_id: str, vms: Iterable[VmRecord]) -> Boot:
 
 
 def _comes_back(vm: VmRecord, due: Mapping[str, int]) -> bool:
-    """:param due: what the boot before this one had left."""
+    """Return whether the VM starts automatically after this boot.
+
+    :param due: the VMs that were still due from the previous boot.
+    """
     if vm.deleting or vm.clone_of is not UNSET or _has_another_order(vm):
         return False
     if not vm.settled and vm.power is Power.RUNNING and vm.action not in _FOR_GUESTS_THAT_ARE_ON:
-        # It is ordered anew: that the old order was carried out, before the host went down, may be
-        # a word that comes only now.
+        # Request the start again. The report that the previous start completed, before the host
+        # went down, may still be about to be applied.
         return True
     if vm.spec.autostart is Autostart.PREVIOUS:
         return vm.report.state in _ON or due.get(vm.uuid) == vm.power_generation
@@ -61,14 +66,14 @@ def _comes_back(vm: VmRecord, due: Mapping[str, int]) -> bool:
 
 
 def _has_another_order(vm: VmRecord) -> bool:
-    """Whether an order is under way that an order to run would undo."""
+    """Return whether a stop or a revert is pending, which a start would override."""
     if vm.settled:
         return False
     return vm.power is Power.STOPPED or vm.reverting_to is not None
 
 
 def still_due(boot: Boot, vms: Mapping[str, VmRecord]) -> Boot:
-    """Without the VMs that are gone from the host, or that somebody wants off by now."""
+    """Return `boot` without the VMs that were deleted or that no longer need to be started."""
     return without(boot, {uuid for uuid in boot.due if not _waits(boot, vms.get(uuid))})
 
 
@@ -79,19 +84,19 @@ def _waits(boot: Boot, vm: VmRecord | None) -> bool:
 
 
 def is_ordered(boot: Boot, vm: VmRecord) -> bool:
-    """Whether a VM that is due has had an order since that was noted."""
+    """Return whether a due VM's power generation has changed since the boot was recorded."""
     return vm.power_generation != boot.due[vm.uuid]
 
 
 def without(boot: Boot, settled: Collection[str]) -> Boot:
-    """What is left to do when these VMs are seen to."""
+    """Return `boot` without the given VMs."""
     if not settled:
         return boot
     return Boot(id=boot.id, due={u: n for u, n in boot.due.items() if u not in settled})
 
 
 class Turn(NamedTuple):
-    """The VMs that may start. Without any: when to look again, unless something changes before."""
+    """The VMs that may start now or, if there are none, the seconds until the next check."""
 
     vms: tuple[VmRecord, ...] = ()
     wait_seconds: float | None = None
@@ -100,10 +105,11 @@ class Turn(NamedTuple):
 def next_turn(
     boot: Boot, vms: Iterable[VmRecord], since: dict[tuple[str, bool], float], now: float
 ) -> Turn:
-    """Those with the lowest order, once the ones before them run and their delays have passed.
+    """Return the waiting VMs with the lowest order, once earlier VMs run and their delays are over.
 
-    :param vms: all of the host.
-    :param since: when a VM was first seen starting (False), and on (True); is brought up to date.
+    :param vms: all VMs of the host.
+    :param since: when each VM was first seen starting (key False) and running (key True). Updated
+        in place.
     """
     here = tuple(vms)
     waiting = [vm for vm in here if vm.uuid in boot.due and is_ordered(boot, vm)]
@@ -118,7 +124,7 @@ def next_turn(
 
 
 def _holds_up(vm: VmRecord, since: dict[tuple[str, bool], float], now: float) -> float:
-    """For how many seconds yet."""
+    """Return for how many more seconds this VM delays the VMs after it."""
     starting = not vm.settled and vm.power is Power.RUNNING
     if not starting and vm.report.state is not VmState.RUNNING:
         return 0.0

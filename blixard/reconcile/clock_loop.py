@@ -1,4 +1,4 @@
-"""Asks the other members what time it is; a leader whose clock is wrong hands leadership over."""
+"""Polls the clocks of the other nodes. A leader whose clock is wrong transfers leadership."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 EVERY_SECONDS = 5.0
-"""How often the others are asked; at once when another member leads."""
+"""How often the other nodes are polled. A change of leader triggers a poll at once."""
 AGENT_EVERY_SECONDS = 60.0
-"""The same of agents, of which there can be many."""
+"""The poll interval on agent nodes, of which there can be many."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClockPorts:
-    """This node, the state, and the log's members.
+    """The dependencies of `ClockLoop`.
 
-    `ask` gives a member's clock in ms of Unix time, 0 where its version does not say it; it raises
-    a BlixardError where the member cannot be asked.
+    `ask` returns a node's clock in Unix milliseconds, or 0 if the node's version does not report
+    it. `ask` raises BlixardError if the node is unreachable.
     """
 
     node: str
@@ -40,7 +40,7 @@ class ClockPorts:
 
 
 class ClockLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: ClockPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -50,12 +50,12 @@ class ClockLoop:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin; the engine must have started."""
+        """Start the loop. The consensus engine must have started."""
         for work in (self._follow_leader(), self._run()):
             self._tasks.append(spawn(work, name="clocks", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Ask no more."""
+        """Stop the loop."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -69,7 +69,7 @@ class ClockLoop:
 
     async def _run(self) -> None:
         while True:
-            self._bell.clear()  # before the look, so that no ring is lost
+            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
             await self._look()
             own = self._ports.state().members.get(self._ports.node)
             agent = own is not None and own.role is MemberRole.AGENT
@@ -78,7 +78,7 @@ class ClockLoop:
                     await self._bell.wait()
 
     async def _look(self) -> None:
-        """Ask everybody, and do what follows."""
+        """Poll all voters and learners, and transfer leadership if this node's clock is wrong."""
         ports, state = self._ports, self._ports.state()
         others = [
             member
@@ -86,7 +86,7 @@ class ClockLoop:
             if member.name != ports.node and member.role is not MemberRole.AGENT
         ]
         await asyncio.gather(*map(self._ask, others))
-        ports.clocks.age_ms(state.age_ms)  # so that time counts in which nothing is changed
+        ports.clocks.age_ms(state.age_ms)  # Advance the age even while no command is proposed.
         trouble = ports.clocks.trouble
         if trouble != self._said:
             self._said = trouble
@@ -104,10 +104,12 @@ class ClockLoop:
                 clocks.heard(member.id, now_ms, (began + clocks.steady()) / 2)
 
     async def _hand_over(self, standing: Standing) -> None:
-        """Have a voter lead whose clock is right; where none can, look again next time."""
+        """Transfer leadership to a voter with a correct clock. If none exists, the next poll
+        retries.
+        """
         if not standing.leads:
             return
-        heirs = [
+        successors = [
             (seen.matched, number)
             for number, seen in self._ports.membership.following().items()
             if number != standing.node
@@ -116,8 +118,8 @@ class ClockLoop:
             and self._ports.clocks.ahead_ms(number) is not None
             and not self._ports.clocks.wrong(number)
         ]
-        if heirs:
-            _, heir = max(heirs)
-            _log.warning("hands leadership over, since this host's clock is wrong", to=heir)
+        if successors:
+            _, successor = max(successors)
+            _log.warning("hands leadership over, since this host's clock is wrong", to=successor)
             with suppress(BlixardError):
-                await self._ports.membership.transfer(heir)
+                await self._ports.membership.transfer(successor)

@@ -22,18 +22,18 @@ _log = structlog.get_logger(__name__)
 
 
 def due(state: ClusterState, node: str, clocks: Clocks) -> ReportClock | None:
-    """The report that the state lacks; None if the state is up to date."""
+    """Return the report to propose, or None if the state is up to date."""
     member = state.members.get(node)
     if state.level < INTEGRITY_LEVEL or member is None or node not in state.nodes:
         return None
-    if not clocks.certain:  # a daemon that has just started has not heard the voters yet
+    if not clocks.certain:  # A daemon that has just started has not polled the voters yet.
         return None
     wrong = clocks.wrong(member.id)
     return None if wrong == (node in state.wrong_clocks) else ReportClock(wrong=wrong)
 
 
 class ClockReportLoop:
-    """Runs until closed. `on_failure` is called for a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(
         self,

@@ -1,8 +1,8 @@
-"""Whose clock is wrong: what a node knows of the clocks of the day of all members, and its own.
+"""Detects clock skew by comparing this node's wall clock with those of the other nodes.
 
-Pure: clocks are asked through what is given. The voters' clocks are the measure. Where more than
-half of the voters agree, who differs from them is wrong. Where no majority agrees, as in a cluster
-of two, nobody can know who is right, and nobody is called wrong.
+The module does no I/O: the clocks are passed in. The voters' clocks are the reference. If a quorum
+of voters agrees on the time, a node that differs is wrong. If no quorum agrees, as can happen in a
+cluster of two, the correct time is unknown and no clock is considered wrong.
 """
 
 from __future__ import annotations
@@ -20,21 +20,23 @@ from blixard.state.cluster import ClusterState
 TOLERANCE_MS = CLOCKS_DIFFER_MS
 """How far two clocks may differ and both count as right."""
 KNOWN_SECONDS = 600.0
-"""For so long it is believed that a member that says nothing still has the clock that it had."""
+"""How long the last reading of an unreachable node's clock stays valid."""
 LOOK_SECONDS = 1.0
-"""How soon it is noticed that there are other voters."""
+"""How long a computed view is cached, and so how soon a change of voters is noticed."""
 SET_MS = 500
-"""A clock that differs by so much from what it was was set."""
+"""A jump of more than this against the monotonic clock means that the wall clock was set."""
 SPREAD_MAX_MS = 24 * 3600 * 1000
-"""No result is kept for longer than this because clocks differ."""
+"""The maximum extra time for which clock skew can keep a request's result stored."""
 
 
 class _View(NamedTuple):
-    """What the clocks came to, until the steady clock shows `until` or this node's is set:
-    `base_ms` is what that showed less what the steady one did.
+    """The cached comparison of the clocks.
 
-    `others`: how far other members' clocks are ahead of this node's. `voters`: the same of voters
-    alone. `agreed`: how far the time is ahead of it on which a majority agrees, None without one.
+    The view is valid until the monotonic clock reaches `until` or this node's wall clock is set.
+    `base_ms` is the wall clock minus the monotonic clock when the view was computed.
+
+    The other fields are offsets in ms ahead of this node's clock: `others` of each other node,
+    `voters` of the other voters, and `agreed` of the time that a quorum agrees on (None if none).
     """
 
     until: float
@@ -45,19 +47,20 @@ class _View(NamedTuple):
 
     @property
     def right_ahead_ms(self) -> int:
-        """How far the right time is ahead of this node's clock; 0 where that may be right."""
+        """The correction to add to this node's clock; 0 if the clock may be right."""
         return self.agreed if self.agreed is not None and abs(self.agreed) > TOLERANCE_MS else 0
 
 
 class Clocks:
-    """The clocks of this node and of the members that it has heard.
+    """This node's clock, and its readings of other nodes' clocks.
 
-    :param node: this node's name, and `here` its number.
-    :param own_ms: this node's clock of the day, in ms of Unix time.
-    :param steady: seconds of a clock that nobody sets, and that goes on while the host sleeps.
-    :param voters: the numbers of those whose clocks are the measure, as it is now.
-    :param steps_aside: whether a node with a wrong clock can leave changes to others. One that
-        cannot goes on by the time of the majority.
+    :param node: this node's name.
+    :param own_ms: returns this node's wall clock in Unix milliseconds.
+    :param steady: returns the seconds of a monotonic clock that also runs during suspend.
+    :param voters: returns the member IDs of the current voters, whose clocks are the reference.
+    :param here: returns this node's member ID.
+    :param steps_aside: whether this node can leave writes to other nodes if its clock is wrong. If
+        it cannot, it continues with the quorum's time.
     """
 
     def __init__(
@@ -76,33 +79,34 @@ class Clocks:
         self._voters = voters
         self._here = here
         self._steps_aside = steps_aside
-        # What a member's clock shows less what the steady one shows, and when that was heard. So it
-        # is seen when this node's clock is set.
+        # Per member: its clock minus the monotonic clock, and the time of the reading. These
+        # offsets stay valid when this node's wall clock is set.
         self._heard: dict[int, tuple[float, float]] = {}
         self._last = _View(0.0, 0.0, {}, (), None)
         self._age: tuple[float, float] | None = None
 
     def heard(self, member: int, now_ms: int, at: float) -> None:
-        """A member's clock showed `now_ms` when the steady one showed `at`."""
+        """Record that a member's clock read `now_ms` when the monotonic clock read `at`."""
         self._heard[member] = now_ms - at * 1000, at
         self._last = self._last._replace(until=0.0)
 
     def ahead_ms(self, member: int) -> int | None:
-        """How far a member's clock is ahead of those of most voters, or of this node's where these
-        do not agree. None where it was not heard.
+        """Return how far a member's clock is ahead of the quorum's time, or None without a reading.
+
+        If no quorum agrees, the offset is relative to this node's clock.
         """
         view = self._view()
         ahead = 0 if member == self._here() else view.others.get(member)
         return None if ahead is None else ahead - (view.agreed or 0)
 
     def wrong(self, member: int) -> bool:
-        """Whether a majority of the voters agrees on another time than this member has."""
+        """Return whether a quorum agrees on a time that differs from this member's clock."""
         ahead = self.ahead_ms(member)
         return self._view().agreed is not None and ahead is not None and abs(ahead) > TOLERANCE_MS
 
     @property
     def trouble(self) -> str:
-        """Why this node should neither lead nor take changes; '' while its clock may be right."""
+        """Why this node should neither lead nor accept writes; '' while its clock may be right."""
         behind = self._view().right_ahead_ms
         if not behind or not self._steps_aside:
             return ""
@@ -114,12 +118,13 @@ class Clocks:
         )
 
     def now_ms(self) -> int:
-        """The time: this node's, unless a majority says that it is wrong."""
+        """Return this node's time, corrected if a quorum agrees that its clock is wrong."""
         return self.own_ms() + self._view().right_ahead_ms
 
     def times_ms(self) -> tuple[int, ...]:
-        """What a caller may rightly take for the time: `now_ms`, and where nobody can know who is
-        right the other voters' clocks as well.
+        """Return the times that a caller may legitimately use.
+
+        These are `now_ms` and, if no quorum agrees, the times of the other voters.
         """
         now_ms, view = self.now_ms(), self._view()
         if view.agreed is not None:
@@ -128,7 +133,7 @@ class Clocks:
 
     @property
     def certain(self) -> bool:
-        """Whether a time can be judged: a majority agrees, or nobody is left to be heard."""
+        """Whether a time can be judged: a quorum agrees, or there is a reading of every voter."""
         view = self._view()
         others = [voter for voter in self._voters() if voter != self._here()]
         return view.agreed is not None or all(voter in view.others for voter in others)
@@ -142,12 +147,12 @@ class Clocks:
         return self.certain and all(abs(ms - own_ms) <= TOLERANCE_MS for ms in self.times_ms())
 
     def age_ms(self, known_ms: int) -> int:
-        """How old the replicated state is by now, at least.
+        """Return a lower bound for the current age of the replicated state.
 
-        Where voters' clocks differ and nobody can know who is right, it is said to be younger by as
-        much: a request that is dated by one clock and repeated under the other finds its result.
+        If the voters' clocks differ and no quorum agrees, the age is reduced by their spread. A
+        request dated by one clock and retried under another then still finds its result.
 
-        :param known_ms: what the state itself says: its age at its newest command.
+        :param known_ms: the age that the state recorded at its newest command.
         """
         now = self.steady()
         age, at = self._age or (known_ms, now)
@@ -157,7 +162,7 @@ class Clocks:
         return max(known_ms, int(age) - min(max(times) - min(times), SPREAD_MAX_MS))
 
     def ages(self, state: ClusterState, level: int) -> tuple[int | UnsetType, int | UnsetType]:
-        """`age_ms` and `seen_age_ms` of a command of that level, decided on this state."""
+        """Return `age_ms` and `seen_age_ms` for a command of that level, decided on `state`."""
         if level < CLOCKS_LEVEL:
             return UNSET, UNSET
         return self.age_ms(state.age_ms), state.age_ms
@@ -183,9 +188,10 @@ class Clocks:
 
 
 def agreed_ms(clocks: Iterable[int], voters: int) -> int | None:
-    """The middle of the clocks on which a majority agrees; None where there is no such majority.
+    """Return the median of the clocks that a quorum agrees on, or None if no quorum agrees.
 
-    :param clocks: those that are known. :param voters: how many there are.
+    :param clocks: the known clock offsets.
+    :param voters: the total number of voters.
     """
     known = sorted(clocks)
     groups = [

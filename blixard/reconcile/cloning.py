@@ -1,4 +1,4 @@
-"""The first step of a VM that is a clone: its disks, copied from another VM of this node."""
+"""The first step of a cloned VM: copying its disks from another VM on this node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from blixard.vm import boot_state
 from blixard.vm.original import Original
 
 PROGRESS_SECONDS = 2.0
-"""How often a copy that takes long says how far it is; each time is an entry of the log."""
+"""How often a long copy reports its progress. Each report is a log entry."""
 
 Report = Callable[[VmRecord, VmReport], Awaitable[None]]
 
@@ -28,12 +28,12 @@ Report = Callable[[VmRecord, VmReport], Awaitable[None]]
 async def clone(
     ports: Ports, record: VmRecord, report: Report, closing: Callable[[], bool]
 ) -> None:
-    """Copy the disk and take note of it; a crash in between copies nothing again.
+    """Copy the disks and propose `CloneMade`. A crash in between does not repeat the copy.
 
-    The copy ends early when the clone is deleted or `closing`.
+    The copy ends early if the clone is deleted or `closing` returns True.
 
-    :raises BlixardError: FAILED_PRECONDITION where the source is gone, on, or has snapshots; as
-        Backend.copy_disk does.
+    :raises BlixardError: FAILED_PRECONDITION if the source is gone, or is running or has snapshots
+        for a plain copy; otherwise as `Backend.copy_disk`.
     """
     assert isinstance(record.clone_of, str)
     source = ports.state().vms.get(record.clone_of)
@@ -43,7 +43,7 @@ async def clone(
             f"the VM to clone, UUID {record.clone_of}, was deleted before its disk was copied: "
             f"delete {record.name} too",
         )
-    # A clone that failed keeps nothing from its source, and is tried again later.
+    # A failed clone no longer restricts its source, and may be retried later. So check again.
     how = record.cloning
     if reason := why_not_plain(source) if how is UNSET else why_not_as(ports.state(), source, how):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
@@ -52,10 +52,10 @@ async def clone(
     async with ports.images.hold(record.image_sha256) as image:
         wanted = domain(record, ports.files(record.uuid), image, user_data="")
         if original is None:
-            whole = await ports.backend.copy_disk(wanted, source.uuid, progress.proceed)
+            complete = await ports.backend.copy_disk(wanted, source.uuid, progress.proceed)
         else:
-            whole = await ports.backend.clone_disks(wanted, original, progress.proceed)
-    if whole:
+            complete = await ports.backend.clone_disks(wanted, original, progress.proceed)
+    if complete:
         await in_thread(lambda: boot_state.copy_variables(ports.files(source.uuid), wanted))
         await ports.propose(CloneMade(uuid=record.uuid))
 
@@ -77,7 +77,7 @@ def _original(ports: Ports, source: VmRecord, how: Cloning) -> Original:
 
 
 class _Progress:
-    """Says in the VM's status how far the copy is, and when to end it."""
+    """Reports the copy's progress in the VM's status, and decides whether the copy continues."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class _Progress:
         self._told = time.monotonic()
 
     async def proceed(self, done: int, total: int) -> bool:
-        """Whether to go on; see `Proceed`."""
+        """Return whether the copy should continue. See `Proceed`."""
         now = self._ports.state().vms.get(self._record.uuid)
         if self._closing() or now is None or now.deleting:
             return False

@@ -32,7 +32,7 @@ CHECK_SECONDS = 1.0
 
 
 class DeadlineLoop:
-    """Runs until closed. `on_failure` is called for a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: PlanPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -80,7 +80,7 @@ class DeadlineLoop:
         return due
 
     async def _propose(self, command: ExpireOperation) -> None:
-        """A proposal that fails is due again at the next check."""
+        """Propose the expiry. A failed proposal is due again at the next check."""
         try:
             outcome = await self._ports.propose(command)
         except BlixardError as error:

@@ -1,8 +1,8 @@
-"""Deadlines on the progress of migrations, and what an operation says while it waits. Pure.
+"""Progress deadlines of migrations, and the status message of a waiting migration. Pure.
 
 The leader fails an overdue migration itself only while the source has not begun to send the guest.
-Afterwards only the source knows where the guest is, so the leader can only order it to abort. See
-docs/migration.md, "Deadlines".
+Afterwards only the source knows where the guest is, so the leader can only tell the source to
+abort. See docs/migration.md, "Deadlines".
 """
 
 from __future__ import annotations
@@ -32,10 +32,11 @@ SCANNED_MIB_PER_SECOND = 8192
 """QEMU reports no progress while it scans a disk's tables and zeroes the new disk. That takes time
 in proportion to the virtual size, so a live transfer gets a second more for this much of it."""
 OFFLINE_SECONDS = 600.0
-"""The same for the transfer of an offline migration, which ends with a sync of whole disks."""
+"""The progress deadline for an offline transfer, which ends with a sync of complete disks."""
 SILENT_SECONDS = 10.0
-"""How long a migration waits for a node that is recorded as silent. A new leader needs some
-seconds to record that it reaches the node."""
+"""How long a migration waits for a node that is marked unreachable. A new leader needs a few
+seconds to record that it can reach the node.
+"""
 CANCEL_SECONDS = 5.0
 """How long the source has to confirm a cancel before the leader confirms it."""
 
@@ -47,7 +48,7 @@ class Stopwatch:
         self._since: dict[Hashable, tuple[object, float]] = {}
 
     def unchanged_for(self, key: Hashable, value: object, now: float) -> float:
-        """The seconds since the first of the consecutive calls that passed this value."""
+        """Return the seconds since the first of the consecutive calls that passed this value."""
         known = self._since.get(key)
         if known is None or known[0] != value:
             known = self._since[key] = value, now
@@ -66,16 +67,16 @@ class Elapsed(NamedTuple):
 
 
 def active_migrations(state: ClusterState) -> list[OperationRecord]:
-    """The migrations that have not ended, the oldest first."""
+    """Return the migrations that have not ended, oldest first."""
     found = (op for op in state.operations.values() if not op.ended and op.plan is UNSET)
     return sorted(found, key=lambda op: (op.created_at_ms, op.id))
 
 
 def progress_of(migration: OperationRecord) -> tuple[object, ...]:
-    """A value that changes when a migration makes progress.
+    """Return a value that changes when a migration makes progress.
 
-    A target that prepares reports the download of an image in the message. Later messages only
-    explain a delay, and do not count.
+    While preparing, the target reports image downloads in the message. Later messages only explain
+    a delay, and do not count.
     """
     message = migration.message if migration.state is _S.PREPARING else ""
     done = migration.progress.bytes_done
@@ -101,7 +102,7 @@ def progress_in_queue(
 
 
 def obstacle(state: ClusterState, migration: OperationRecord) -> tuple[str, str]:
-    """Which needed node is silent, and why the migration is to be cancelled; '' for neither."""
+    """Return why a required node is unreachable, and why the migration is cancelled; '' if not."""
     vm = state.vms.get(migration.vm)
     return _why_silent(state, migration), "" if vm is None else why_cancelled(migration, vm)
 
@@ -109,19 +110,19 @@ def obstacle(state: ClusterState, migration: OperationRecord) -> tuple[str, str]
 def expiry(
     state: ClusterState, migration: OperationRecord, elapsed: Elapsed, stop_timeout_seconds: int
 ) -> ExpireOperation | None:
-    """The command for a migration that has missed a deadline; None if it has not.
+    """Return the command that expires a migration, or None if it has missed no deadline.
 
     :param stop_timeout_seconds: how long a guest may take to shut down.
     """
     if migration.overdue is not UNSET and migration.may_have_left:
         return None  # the leader has done all that is safe
-    silent, cancelled = obstacle(state, migration)
+    unreachable, cancelled = obstacle(state, migration)
     if migration.may_have_left:
         cancelled = ""
     if cancelled and elapsed.obstacle >= CANCEL_SECONDS:
         reason = cancelled
-    elif silent and elapsed.obstacle >= SILENT_SECONDS:
-        reason = silent
+    elif unreachable and elapsed.obstacle >= SILENT_SECONDS:
+        reason = unreachable
     elif elapsed.progress >= (limit := _limit(state, migration, stop_timeout_seconds)):
         reason = _why_stalled(migration, limit)
     else:
@@ -136,7 +137,7 @@ def expiry(
 
 
 def awaited_node(state: ClusterState, migration: OperationRecord) -> str:
-    """The node without which a migration can neither continue nor end; '' if there is none."""
+    """Return the node without which a migration can neither continue nor end, or ''."""
     if migration.ended or not migration.may_have_left:
         return ""
     node = migration.target if migration.state is _S.COMPLETING else migration.source
@@ -144,7 +145,7 @@ def awaited_node(state: ClusterState, migration: OperationRecord) -> str:
 
 
 def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
-    """Which node holds a migration up, and what an operator can do; '' if none does."""
+    """Return which node blocks a migration and what an operator can do, or '' if none does."""
     if migration.ended:
         return ""
     if not (node := awaited_node(state, migration)):
@@ -173,7 +174,7 @@ def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
 
 
 def _if_host_is_lost(state: ClusterState, migration: OperationRecord, node: str, name: str) -> str:
-    """The command that ends a migration without `node` and loses the least data."""
+    """Return the CLI command that ends a migration without `node` and loses the least data."""
     target_has_it = migration.arrived is True and not why_unknown(state, migration.target)
     if target_has_it and node == migration.source:
         return f"blixard operation resolve {migration.id} --host-is-off"
@@ -184,7 +185,7 @@ def _if_host_is_lost(state: ClusterState, migration: OperationRecord, node: str,
 
 
 def _why_silent(state: ClusterState, migration: OperationRecord) -> str:
-    """The source is not needed any more once the target has the run permit."""
+    """Return why a required node is unreachable. The source is required until the permit moves."""
     source = "" if migration.state is _S.COMPLETING else why_unknown(state, migration.source)
     return why_unknown(state, migration.target) or source
 

@@ -1,6 +1,6 @@
-"""The source's part in the move of a VM: send it, and say that it is gone.
+"""The source's side of a migration: send the VM, and report that the guest has left.
 
-Only this node gives the permit away, and only once its hypervisor said that the guest is gone.
+The source gives up the run permit only after its hypervisor confirms that the guest has left.
 """
 
 from __future__ import annotations
@@ -33,14 +33,20 @@ from blixard.vm.tunnels import Tunnel
 _log = structlog.get_logger(__name__)
 
 ATTEMPTS = 3
-"""So often a move is tried that fails for what may pass."""
+"""The maximum number of attempts for a migration that fails with transient errors."""
 TOLD_SECONDS = 1.0
-"""How often the state is told how far a move is."""
+"""How often the migration's progress is reported."""
 LEADER_SECONDS = 1.0
-"""A guest stands still only while the cluster can decide: its permit has to move then."""
+"""The timeout for confirming that the cluster has a leader.
+
+The guest is paused for switchover only while there is a leader, because the run permit has to be
+transferred at that point.
+"""
 DOWNTIME_MS = 50
-"""What the guest may stand still for the last of its memory, at first. QEMU takes all of that: it
-stops the guest as soon as the rest can be sent in this time, also in the first round.
+"""The initial downtime limit.
+
+QEMU uses all of it: QEMU pauses the guest as soon as the remaining memory can be sent in this time,
+even in the first pass.
 """
 ABORT_SECONDS = 5.0
 """How long the hypervisor has for each stage of an abort before the next, harder one."""
@@ -56,56 +62,59 @@ _DOING = {
 
 
 class Departure:
-    """One attempt to send a VM away.
+    """One attempt to send a VM to the target.
 
-    :param changed: set when something has happened to its guest.
-    :param on_failure: hears of a defect in what goes on beside.
+    :param changed: set when the hypervisor reports an event for the guest.
+    :param on_failure: called if a background task crashes.
     """
 
     def __init__(
         self,
         ports: MigrationPorts,
-        one: OperationRecord,
+        operation: OperationRecord,
         vm: VmRecord,
         *,
         changed: asyncio.Event,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
-        self._one = one
+        self._one = operation
         self._vm = vm
         self._changed = changed
         self._on_failure = on_failure
         self._sent = Sent(stage=Stage.STARTING)
         self._still_since = 0.0
-        self._rate = 0  # the last one that was seen: it tells how long other moves will take
+        self._rate = 0  # The last measured rate, used to estimate other migrations.
 
     async def run(self) -> None:
-        """Send the VM, or find out what became of that; the operation is further then."""
-        vm, one = self._vm, self._one
-        clear_way(one)
+        """Send the VM, or determine the result of an earlier attempt, and advance the migration."""
+        vm, operation = self._vm, self._one
+        clear_way(operation)
         if not await self._is_here():
-            if one.sending is True:
+            if operation.sending is True:
                 await self._gone()
             else:
-                why = f"somebody has removed the domain of VM {vm.name} on {one.source}"
-                await advance(self._ports, one, OperationState.FAILED, why)
+                why = f"somebody has removed the domain of VM {vm.name} on {operation.source}"
+                await advance(self._ports, operation, OperationState.FAILED, why)
             return
-        if await ended_after_sending(self._ports.vms, one, vm):
-            _log.warning("the guest ended here, and is whole there", vm=vm.name, node=one.target)
+        if await ended_after_sending(self._ports.vms, operation, vm):
+            _log.warning(
+                "the guest ended here, and is whole there", vm=vm.name, node=operation.target
+            )
             await self._gone()
             return
-        if why_stay(one, vm):
-            if one.way is MigrationWay.RESTART and one.sending is True:
-                await self._is_shut_down()  # who ended before may have pressed its power button
+        if why_stay(operation, vm):
+            if operation.way is MigrationWay.RESTART and operation.sending is True:
+                await self._is_shut_down()  # An earlier attempt may have pressed the power button.
             await self._aborted()
             return
-        # An old word, such as that the target is to make ready anew, would lose the guest now.
-        if not await advance(self._ports, one, one.state, sends=True):
+        # Record that sending begins. This makes delayed commands stale: a request that the target
+        # prepare again would destroy the guest from here on.
+        if not await advance(self._ports, operation, operation.state, sends=True):
             return
-        self._one = replace(one, turn=one.turns + 1, sending=True)
+        self._one = replace(operation, turn=operation.turns + 1, sending=True)
         try:
-            if one.way is MigrationWay.RESTART:
+            if operation.way is MigrationWay.RESTART:
                 await self._shut_down()
                 if self._why_stay():
                     await self._aborted()
@@ -123,9 +132,9 @@ class Departure:
             await self._aborted()
 
     async def _is_here(self) -> bool:
-        """Whether the hypervisor still has the guest. No tunnel may be open.
+        """Return whether the hypervisor still has the guest. No tunnel may be open.
 
-        The hypervisor cannot tell while a QEMU hangs at the switchover. A forced stop kills that
+        The hypervisor cannot tell while QEMU hangs at the switchover. A forced stop kills that
         process here, because the VM's worker does not act before the migration has ended.
         """
         uuid = self._vm.uuid
@@ -144,7 +153,10 @@ class Departure:
         return decode(reply.offer)
 
     async def _shut_down(self) -> None:
-        """:raises BlixardError: FAILED_PRECONDITION where it does not heed the power button."""
+        """Shut the guest down for a migration with restart.
+
+        :raises BlixardError: FAILED_PRECONDITION if the guest does not shut down in time.
+        """
         await advance(self._ports, self._one, self._one.state, "shuts its guest down")
         self._one = self._newest()
         if not await self._is_shut_down() and not self._why_stay():
@@ -169,12 +181,16 @@ class Departure:
         return why_stay(self._newest(), self._newest_vm())
 
     async def _send(self, offer: Offer) -> bool:
-        """Send it over the way that the target has offered, and say so at once where it is gone."""
-        may = await self._is_led()
+        """Send the VM through the offered tunnel, and report at once when the guest has left."""
+        has_leader = await self._is_led()
         tunnel = await self._ports.tunnels.open(offer.tunnel, offer.sockets)
         limit = asyncio.timeout(None)
-        beside = [self._tell(), self._abort_on_request(tunnel, limit), self._mind_leader(may)]
-        tasks = [self._beside(work) for work in beside]
+        background = [
+            self._tell(),
+            self._abort_on_request(tunnel, limit),
+            self._mind_leader(has_leader),
+        ]
+        tasks = [self._beside(work) for work in background]
         try:
             sent = False
             with suppress(TimeoutError):
@@ -183,10 +199,10 @@ class Departure:
                         self._vm.uuid,
                         offer.berth,
                         offer.sockets,
-                        pace=self._pace(may_switch=may),
+                        pace=self._pace(may_switch=has_leader),
                         told=self._hear,
                     )
-            if sent:  # the guest stands still: all else can wait
+            if sent:  # The guest is paused, so report first and clean up later.
                 for task in tasks:
                     task.cancel()
                 await self._gone()
@@ -201,7 +217,7 @@ class Departure:
         async def tried() -> None:
             try:
                 await work
-            except BlixardError as error:  # the move goes on without it
+            except BlixardError as error:  # The migration continues without this task.
                 _log.info("beside a move", operation=self._one.id, error=str(error))
 
         return spawn(tried(), name=f"operation {self._one.id}", on_failure=self._on_failure)
@@ -213,8 +229,8 @@ class Departure:
         self._sent = sent
 
     async def _tell(self) -> None:
-        """Have the state say how far it is, now and then."""
-        said, said_stalled = Progress(), False
+        """Report the migration's progress periodically."""
+        reported, reported_stalled = Progress(), False
         done, done_at = 0, time.monotonic()
         while True:
             await asyncio.sleep(TOLD_SECONDS)
@@ -224,13 +240,13 @@ class Departure:
             if now.bytes_done != done:
                 done, done_at = now.bytes_done, time.monotonic()
             stalled = not switching and time.monotonic() - done_at >= STALLED_SECONDS
-            if (now, stalled) == (said, said_stalled) and state is self._one.state:
+            if (now, stalled) == (reported, reported_stalled) and state is self._one.state:
                 continue
             message = _DOING[self._sent.stage]
             if stalled:
                 message += f"; no data went to {self._one.target} for over {STALLED_SECONDS:g} s"
             if await advance(self._ports, self._one, state, message, progress=now):
-                said, said_stalled = now, stalled
+                reported, reported_stalled = now, stalled
                 self._one = self._newest()
 
     async def _abort_on_request(self, tunnel: Tunnel, limit: asyncio.Timeout) -> None:
@@ -255,20 +271,20 @@ class Departure:
     async def _until_it_is_to_stay(self) -> None:
         async for _ in self._ports.vms.watch():
             state = self._ports.vms.state()
-            vm, one = state.vms.get(self._vm.uuid), state.operations.get(self._one.id)
-            if vm is None or one is None or one.ended or why_stay(one, vm):
+            vm, operation = state.vms.get(self._vm.uuid), state.operations.get(self._one.id)
+            if vm is None or operation is None or operation.ended or why_stay(operation, vm):
                 return
 
-    async def _mind_leader(self, might: bool) -> None:
-        """Let the guest switch while the cluster has a leader, and not otherwise."""
+    async def _mind_leader(self, had_leader: bool) -> None:
+        """Allow the switchover only while the cluster has a leader."""
         while True:
             await asyncio.sleep(LEADER_SECONDS / 2)
-            may = await self._is_led()
-            if may is not might:
-                with suppress(BlixardError):  # tried again: else it could never switch
-                    pace = self._pace(may_switch=may)
+            has_leader = await self._is_led()
+            if has_leader is not had_leader:
+                with suppress(BlixardError):  # Retried, or the switchover could never happen.
+                    pace = self._pace(may_switch=has_leader)
                     await self._ports.guests.set_pace(self._vm.uuid, pace)
-                    might = may
+                    had_leader = has_leader
 
     async def _is_led(self) -> bool:
         try:
@@ -294,23 +310,28 @@ class Departure:
         )
 
     async def _gone(self) -> None:
-        """The guest is gone here: the permit moves, and what stays of the VM is of no use."""
+        """Give up the run permit after the guest has left. The VM's files here are now obsolete."""
         self._ports.permits.withdraw(self._vm.uuid)
-        stood = round((time.monotonic() - self._still_since) * 1000) if self._still_since else 0
+        downtime_ms = (
+            round((time.monotonic() - self._still_since) * 1000) if self._still_since else 0
+        )
         total = max(self._sent.bytes_total, self._sent.bytes_done)
         progress = Progress(
-            bytes_done=total, bytes_total=total, bytes_per_second=self._rate, downtime_ms=stood
+            bytes_done=total,
+            bytes_total=total,
+            bytes_per_second=self._rate,
+            downtime_ms=downtime_ms,
         )
-        one = self._newest()
-        if await advance(self._ports, one, OperationState.COMPLETING, progress=progress):
-            # It would hear of it with the next news from the leader. The guest stands still.
+        operation = self._newest()
+        if await advance(self._ports, operation, OperationState.COMPLETING, progress=progress):
+            # The guest is paused, so do not wait for the target's next update from the leader.
             self._beside(self._wake_target())
 
     async def _wake_target(self) -> None:
         await self._ports.ask(self._one.target, r.GetOperationRequest(id=self._one.id))
 
     async def _failed(self, error: BlixardError) -> None:
-        """Try again what may pass by itself."""
+        """Retry after a transient error; otherwise end the migration."""
         _log.warning("a VM did not get away", vm=self._vm.name, error=str(error))
         if self._why_stay():  # the abort itself may have caused the error
             await self._aborted()
@@ -318,14 +339,14 @@ class Departure:
         if self._one.way is MigrationWay.LIVE and await self._has_shut_down():
             await self._stays(OperationState.FAILED, "its guest shut down during the migration")
             return
-        one = self._newest()
-        tried = one.attempts if isinstance(one.attempts, int) else 0
-        passes = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and tried + 1 < ATTEMPTS
+        operation = self._newest()
+        tried = operation.attempts if isinstance(operation.attempts, int) else 0
+        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and tried + 1 < ATTEMPTS
         if self._one.way is MigrationWay.RESTART:
-            passes = False  # it is off by now, and to be on: it does not wait for its target
-        if passes and not await self._has_crashed():
+            retry = False  # The guest is off and should run, so restart it here without delay.
+        if retry and not await self._has_crashed():
             message = f"tries again: {error.message}"
-            await advance(self._ports, one, OperationState.PREPARING, message)
+            await advance(self._ports, operation, OperationState.PREPARING, message)
             return
         await self._stays(OperationState.FAILED, error.message)
 
@@ -335,7 +356,9 @@ class Departure:
         await self._stays(state, self._why_stay() or "it was ended")
 
     async def _stays(self, state: OperationState, reason: str) -> None:
-        """It is over, and the VM is here as before: also where its process ended on the way."""
+        """End the migration with the VM on this node, and restart its guest if the attempt ended
+        it.
+        """
         vm = self._newest_vm()
         if not vm.deleting and vm.power is Power.RUNNING:
             if await self._has_crashed():
@@ -357,6 +380,8 @@ class Departure:
         return self._ports.vms.state().vms.get(self._vm.uuid, self._vm)
 
     def _newest(self) -> OperationRecord:
-        """As this node knows it: what it has just said itself may not have come back yet."""
+        """Return the newest known record. This node's own last command may not be applied here
+        yet.
+        """
         known = self._ports.vms.state().operations.get(self._one.id, self._one)
         return known if known.turns >= self._one.turns else self._one

@@ -1,8 +1,8 @@
 """Checks the disks of this node's VMs after a failure and before a start, and reports damage.
 
-While the cluster knows of damage, the VM's replicas are not renewed, so the last good replica
-stays. Only a start clears the report: a write to a truncated file can extend it and hide the
-damage from a later check, so a check that passes is not enough without an operator's order.
+While damage is recorded, the VM is not replicated, so the last good replica is preserved. Only a
+start clears the report: a write to a truncated file can extend it and hide the damage from a later
+check, so a check that passes is not enough without an operator's request.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _log = structlog.get_logger(__name__)
 def disk_files(
     state: ClusterState, vm: VmRecord, root: Path, volume_path: Callable[[str], Path]
 ) -> Iterator[tuple[str, Path]]:
-    """The file of each disk of a VM, by the volume's name; the root disk's name is ''."""
+    """Yield (volume name, file) for each disk of a VM. The root disk's name is ''."""
     yield "", root
     for disk in vm.spec.disks:
         if (volume := state.volumes.get(disk.volume)) is not None:
@@ -43,7 +43,10 @@ def disk_files(
 async def find_damage(
     backend: Checkpoints, uuid: str, files: Iterator[tuple[str, Path]]
 ) -> tuple[DiskDamageRecord, ...]:
-    """Check these disks of a VM. :raises BlixardError: if a check could not run."""
+    """Check the given disks of a VM and return the damage found.
+
+    :raises BlixardError: if a check could not run.
+    """
     found = []
     for volume, path in list(files):
         if problem := await backend.check_disk(str(path), uuid=uuid):
@@ -52,7 +55,7 @@ async def find_damage(
 
 
 async def report_damage(ports: Ports, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]) -> None:
-    """Tell the cluster, unless it knows already or has members that cannot record it."""
+    """Report the damage, unless it is already recorded or the feature level cannot record it."""
     if disks == (vm.disk_damage or ()):
         return
     if disks:
@@ -62,7 +65,7 @@ async def report_damage(ports: Ports, vm: VmRecord, disks: tuple[DiskDamageRecor
 
 
 async def check_before_start(ports: Ports, vm: VmRecord) -> None:
-    """A guest on a damaged disk would overwrite its good replica, so it does not start.
+    """Refuse to start a guest on a damaged disk, because replication would overwrite its replica.
 
     A VM without a replica starts in any case, since it has nothing better to start from.
 
@@ -80,7 +83,7 @@ async def check_before_start(ports: Ports, vm: VmRecord) -> None:
 
 
 def is_suspect(vm: VmRecord) -> bool:
-    """Whether a VM has failed, or is off and could not be replicated."""
+    """Return whether a VM has failed, or is off and could not be replicated."""
     if not vm.rest:
         return False
     return vm.state is VmState.FAILED or any(replica.error for replica in vm.kept_standbys)
@@ -107,7 +110,7 @@ async def check_suspects(ports: Ports) -> None:
 
 
 async def _check_suspect(ports: Ports, vm: VmRecord) -> bool:
-    """False if the check has to be repeated."""
+    """Check one VM's disks. Return False if the check has to be repeated."""
     if known_damage(vm) or why_busy(ports.state(), vm):
         return True
     try:

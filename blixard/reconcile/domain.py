@@ -1,4 +1,4 @@
-"""From a VM's record to the domain a backend runs. Pure."""
+"""Builds the domain definition that a backend runs from a VM's record. Pure."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def domain(
     drivers: Cdrom | None = None,
     platform: GuestPlatform | None = None,
 ) -> Domain:
-    """The domain of a VM that has these `files`, on the stored image `image`.
+    """Return the domain for a VM with the given `files`, based on the stored image `image`.
 
-    :param user_data: in the clear: the seed is for the guest, which has no key.
+    :param user_data: in plaintext, because the guest reads the seed and has no key.
     """
     spec = record.spec
     return Domain(
@@ -72,7 +72,7 @@ def domain(
 
 
 def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPlatform | None:
-    """What the guest of a VM gets at a node, if it starts there."""
+    """Return the machine type and CPU that the guest gets if it starts on `node`."""
     if not record.platform or (platform := state.platforms.get(record.platform)) is None:
         return None
     cpu = cpu_at(platform, state.nodes.get(node))
@@ -85,8 +85,8 @@ def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPla
 
 
 def _every_card(spec: VmSpec) -> str:
-    """The network-config of a VM that was given none.
+    """Return the default network-config for a VM that has none.
 
-    A single card is left to the image and to cloud-init, which bring up one by themselves.
+    A single interface needs none, because the image and cloud-init bring one up automatically.
     """
     return by_dhcp([nic.mac for nic in spec.nics]) if len(spec.nics) > 1 else ""

@@ -17,13 +17,13 @@ _MAX_NAME_LENGTH = 63
 
 
 def substitute_name(record: VmRecord) -> str:
-    """A domain name that no other VM can have: VM names contain no dot."""
+    """Return a domain name that no other VM can have, because VM names contain no dot."""
     suffix = f".{record.uuid[:8]}"
     return record.name[: _MAX_NAME_LENGTH - len(suffix)] + suffix
 
 
 async def available_name(backend: Backend, record: VmRecord) -> str:
-    """The VM's name, or the substitute while the domain of another VM has that name."""
+    """Return the VM's name, or the substitute while another VM's domain has that name."""
     domains = await backend.observe_all()
     taken = any(seen.name == record.name and seen.uuid != record.uuid for seen in domains)
     return substitute_name(record) if taken else record.name

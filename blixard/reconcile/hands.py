@@ -1,4 +1,4 @@
-"""Whose turn it is with a VM's domain: its worker's, or that of an operation that has the VM."""
+"""Per-VM locks that keep a VM's worker and its operations from acting on the domain at once."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from weakref import WeakValueDictionary
 
 
 class Hands:
-    """A lock for each VM, there as long as somebody uses it.
+    """A lock for each VM, which exists only while it is in use.
 
-    A worker has it for each round, an operation for each step; both look at the newest record
-    within. So nothing that was planned before is done after somebody else's step.
+    A worker holds the lock for each round, and an operation for each step. Both read the newest
+    record while they hold the lock, so neither executes a plan made before the other's step.
     """
 
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def on(self, uuid: str) -> asyncio.Lock:
-        """The lock of a VM."""
+        """Return the lock of a VM."""
         lock = self._locks.get(uuid)
         if lock is None:
             lock = self._locks[uuid] = asyncio.Lock()

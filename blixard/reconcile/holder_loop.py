@@ -1,4 +1,4 @@
-"""A node as the holder of standby copies: takes what may come, and removes what is to go."""
+"""The target's side of replication: receives VM replicas and removes obsolete replicas."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from blixard.standby.wire import Wire
 _log = structlog.get_logger(__name__)
 
 LOOK_SECONDS = 600.0
-"""How often to see whether the copies are still there: nobody asks for that of a VM that is off."""
+"""How often to check that the replicas still exist. Nothing else reads a stopped VM's replica."""
 RETRY_SECONDS = 5.0
 CATCH_UP_SECONDS = 5.0
 
 
 class HolderLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports.vms
@@ -42,14 +42,14 @@ class HolderLoop:
         self._closed = False
 
     def start(self) -> None:
-        """Begin; the backend must be open."""
+        """Start the loop. The backend must be open."""
         self._ways.serve(self._admit)
         self._ports.standbys.on_damage = self._on_damage
         for work in (self._follow_state(), self._run(), self._scrub.run()):
             self._tasks.append(spawn(work, name="holder", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Stop; what has come of a checkpoint is kept where that takes no more than a moment."""
+        """Stop the loop. Partly received checkpoints are saved if that takes only a few seconds."""
         self._closed = True
         for wire in self._arrivals.values():
             wire.cut()
@@ -94,7 +94,7 @@ class HolderLoop:
             return
 
         async def check_permit() -> None:
-            with suppress(BlixardError):  # without a majority no permit moves either
+            with suppress(BlixardError):  # Without quorum, the permit cannot move either.
                 await self._catch_up()
             self._check_permit(peer, uuid, epoch)
 
@@ -124,14 +124,14 @@ class HolderLoop:
             self._bell.set()
 
     def _is_listed(self, uuid: str) -> bool:
-        """Whether the cluster counts on this node's replica of a VM."""
+        """Return whether the state lists this node's replica of the VM as complete."""
         vm = self._ports.state().vms.get(uuid)
         replica = None if vm is None else vm.standby_on(self._ports.node)
         return replica is not None and replica.is_whole
 
     async def _run(self) -> None:
         while True:
-            self._bell.clear()  # before the look, so that no ring is lost
+            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
                 await self._remove_others()
                 await self._tell_lost()
@@ -147,7 +147,8 @@ class HolderLoop:
         store = self._ports.standbys
         others = [uuid for uuid in await store.uuids() if not self._holds(uuid)]
         if others:
-            await self._catch_up()  # a state that is still being replayed removes nothing
+            # Never remove a replica based on a state that is still replaying.
+            await self._catch_up()
         for uuid in others:
             if not self._holds(uuid):
                 _log.info("removes a standby copy", uuid=uuid)
@@ -157,7 +158,7 @@ class HolderLoop:
         node, state = self._ports.node, self._ports.state()
         for uuid in state.holdings.get(node, ()):
             vm = state.vms[uuid]
-            if (one := vm.standby_on(node)) is None or not one.is_whole:
+            if (replica := vm.standby_on(node)) is None or not replica.is_whole:
                 continue
             if vm.node == node and uuid not in self._ports.standbys.damaged:
                 continue  # the replica is becoming the VM's disks
@@ -167,5 +168,5 @@ class HolderLoop:
                 why = error.message
             if why:
                 _log.error("a standby copy is lost", vm=vm.name, why=why)
-                lost = LoseStandby(uuid=uuid, node=node, checkpoint=one.checkpoint, error=why)
+                lost = LoseStandby(uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why)
                 await self._ports.propose(lost)

@@ -1,4 +1,4 @@
-"""This node's copies of images: carries out the steps by which one comes or goes."""
+"""Executes the steps that add and remove this node's image replicas."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ from blixard.state.replicas import names_of
 _log = structlog.get_logger(__name__)
 
 DECISION_SECONDS = 30.0
-"""How long the cluster may take to let a copy go. Nobody can build on it meanwhile."""
+"""The timeout for the cluster's approval to drop a replica, which is unusable meanwhile."""
 
 Told = Callable[[Transfer], Awaitable[None]]
 
 
 async def _unheard(_: Transfer) -> None:
-    """Nobody wants to know how a transfer stands."""
+    """Ignore transfer progress. This is the default callback."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class CopyPorts:
-    """The store, what fills it from other nodes, and the cluster.
+    """The dependencies of `ImageCopies`: the image store, the transfer process and the cluster.
 
-    `confirm(sha256, nodes)` gives those of the nodes that say that their copy is whole, now.
+    `confirm(sha256, nodes)` returns those of the nodes that confirm a complete replica right now.
     """
 
     node: str
@@ -51,14 +51,14 @@ class CopyPorts:
 
 
 class ImageCopies:
-    """The one way for a copy to come from other nodes, and to go while its image has a name."""
+    """The only way to fetch a replica from other nodes, or to remove one that still has a name."""
 
     def __init__(self, ports: CopyPorts) -> None:
         self._ports = ports
 
     @asynccontextmanager
     async def keep(self, sha256: str) -> AsyncIterator[None]:
-        """Keep an image in the store that has just come there, until the cluster knows of it.
+        """Keep a newly imported image in the store until the cluster has recorded it.
 
         :raises BlixardError: as `hold`.
         """
@@ -70,54 +70,65 @@ class ImageCopies:
     async def hold(
         self, sha256: str, *, priority: Priority = Priority.BOOT, told: Told = _unheard
     ) -> AsyncIterator[Path]:
-        """Keep an image in the store, after fetching it where it is not there; gives its path.
+        """Keep an image in the store, fetching it first if necessary, and yield its path.
 
-        :param told: hears how the transfer stands, if there is one.
-        :raises BlixardError: why it cannot be had; those of `ImageMover.fetch` among others.
+        :param told: called with the progress of the transfer, if there is one.
+        :raises BlixardError: if the image is unavailable, including the errors of
+            `ImageMover.fetch`.
         """
         async with AsyncExitStack() as stack:
-            if self._ports.state().level < PLACING_LEVEL:  # nobody could be told that it is here
+            # This level cannot record a fetched replica.
+            if self._ports.state().level < PLACING_LEVEL:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return
             await self._run(s.take_in(self._ports.node, sha256, priority), stack, told)
             yield self._ports.images.path(sha256)
 
     async def bring(self, sha256: str, priority: Priority) -> None:
-        """Have a copy here, and the cluster know of it. :raises BlixardError: as `hold`."""
+        """Fetch a replica if necessary, and record it in the cluster.
+
+        :raises BlixardError: as `hold`.
+        """
         async with self.hold(sha256, priority=priority):
             pass
 
     async def tell(self, sha256: str) -> None:
-        """Have the cluster know of a copy, if there is one here.
+        """Record this node's replica in the cluster, if the replica exists.
 
-        :raises BlixardError: where that cannot be.
+        :raises BlixardError: if the replica cannot be recorded.
         """
         async with AsyncExitStack() as stack:
             await self._run(s.tell(self._ports.node, sha256), stack, _unheard)
 
     async def miss(self, sha256: str) -> None:
-        """Have the cluster know that the copy here is damaged or gone, if it is.
+        """Report this node's replica as damaged, if it is damaged or missing.
 
-        :raises BlixardError: where that cannot be.
+        :raises BlixardError: if the report cannot be made.
         """
         node, images = self._ports.node, self._ports.images
         if await images.is_sound(sha256) and not await images.verify(sha256):
             return
-        if node in sources(names_of(self._ports.state(), sha256)):  # not given up meanwhile
+        # Unless it was dropped meanwhile.
+        if node in sources(names_of(self._ports.state(), sha256)):
             _log.error("the copy of an image is damaged or gone", sha256=sha256)
             await self._ports.propose(ReportImage(sha256=sha256, node=node, damaged=True))
 
     async def restore(self, sha256: str, told: Told) -> None:
-        """Have an image here again whose file is gone; one that is damaged stays as it is.
+        """Fetch an image if its file is missing. A damaged file is left unchanged.
 
-        For a disk that was made on it already. :raises BlixardError: as `hold`.
+        Use this for a disk that is already based on the image.
+
+        :raises BlixardError: as `hold`.
         """
         if not await in_thread(self._ports.images.path(sha256).exists):
             async with self.hold(sha256, told=told):
                 pass
 
     async def give_up(self, sha256: str) -> None:
-        """Remove the copy here. :raises BlixardError: FAILED_PRECONDITION with why it stays."""
+        """Remove this node's replica.
+
+        :raises BlixardError: FAILED_PRECONDITION with the reason why the replica must stay.
+        """
         async with AsyncExitStack() as stack:
             await self._run(s.give_up(self._ports.node, sha256), stack, _unheard)
         _log.info("removed a copy of an image", sha256=sha256)
@@ -125,7 +136,7 @@ class ImageCopies:
     async def _run(
         self, steps: Generator[s.Step, Any, object], stack: AsyncExitStack, told: Told
     ) -> None:
-        """Take the steps; what they hold or claim, the stack lets go of."""
+        """Execute the steps. Their holds and claims last until `stack` is closed."""
         removing: list[Callable[[], Awaitable[bool]]] = []
         answer: Any = None
         while True:
@@ -150,10 +161,10 @@ class ImageCopies:
                     answer = await removing[0]()
 
     async def _held(self, sha256: str, stack: AsyncExitStack) -> str | None:
-        """The digest of the manifest of an image that is held from now on; None: it is not here."""
+        """Hold an image and return its manifest's digest, or None if no usable replica is here."""
         try:
             image = await self._ports.images.get(sha256)
-        except BlixardError:  # it does not even look like an image: this marks it
+        except BlixardError:  # Not a valid image. `verify` marks the file as damaged.
             if not await self._ports.images.verify(sha256):
                 raise
             return None
@@ -183,7 +194,7 @@ class ImageCopies:
             async with asyncio.timeout(seconds):
                 return await self._ports.propose(body)
         except TimeoutError as error:
-            # If it is let go all the same, the next look at the store says that it is here.
+            # If the drop is committed anyway, the next scan of the store records the replica again.
             raise BlixardError(Code.UNAVAILABLE, "the cluster cannot decide now") from error
 
     async def _fetch(self, order: FetchOrder, told: Told) -> None:
@@ -198,7 +209,7 @@ class ImageCopies:
                 async for transfer in items:
                     await told(transfer)
         except BlixardError as error:
-            if error.code is Code.CONFLICT:  # by a person: it is not for us to begin anew
+            if error.code is Code.CONFLICT:  # An operator cancelled the transfer: do not retry.
                 raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
             raise
         if not await self._ports.images.is_sound(order.sha256):

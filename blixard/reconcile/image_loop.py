@@ -1,7 +1,7 @@
-"""The driver of one node's copies of images: fetches what is to be here, removes what may go.
+"""The control loop for a node's image replicas: fetches wanted replicas, evicts unneeded ones.
 
-Woken by changes of the state, and now and then: rules about time, a disk that fills and a node that
-does not make the copy that it should are announced by nobody.
+The loop wakes on state changes and also periodically, because no event announces an expired time
+limit, a filling disk, or another node's failure to create its replica.
 """
 
 from __future__ import annotations
@@ -30,20 +30,20 @@ from blixard.state.image_sources import sources
 _log = structlog.get_logger(__name__)
 
 LOOK_SECONDS = 60.0
-"""How often to look whatever happens."""
+"""The maximum interval between two passes."""
 RETRY_SECONDS = (2.0, 10.0, 60.0, 300.0)
-"""How long to leave an image alone after the first failure, the second, and so on."""
+"""How long to wait before retrying an image after the first failure, the second, and so on."""
 REST_SECONDS = 0.1
-"""After a change, so that a burst of them is one look."""
+"""The pause after a change, so that a burst of changes causes one pass."""
 AT_ONCE = 2
-"""So many images are fetched at a time that no VM waits for."""
+"""The maximum number of concurrent fetches of images that no VM is waiting for."""
 
 
 class ImageLoop:
     """Runs until closed.
 
-    :param sweep: removes what is stored and has no record, unless it is about to get one.
-    :param on_failure: hears of a defect in the loop itself.
+    :param sweep: removes stored images that have no record and are not about to get one.
+    :param on_failure: called if the loop itself crashes.
     """
 
     def __init__(
@@ -66,12 +66,12 @@ class ImageLoop:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin; the store must be open."""
+        """Start the loop. The image store must be open."""
         for work in (self._follow_state(), self._run()):
             self._tasks.append(spawn(work, name="images", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Stop between steps; what has arrived of an image is gone on with by the next start."""
+        """Stop between steps. The daemon's next start resumes partial transfers."""
         tasks = [*self._tasks, *self._fetching.values()]
         for task in tasks:
             task.cancel()
@@ -89,27 +89,27 @@ class ImageLoop:
                     await self._bell.wait()
             except TimeoutError:
                 pass
-            self._bell.clear()  # before the look, so that no ring is lost
+            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
                 await self._look()
             except BlixardError as error:
                 _log.warning("cannot look after the images", error=str(error))
 
     async def _look(self) -> None:
-        """Tell of copies that nobody knows of, remove what may go, and fetch what is to be here."""
+        """Record unlisted replicas, evict unneeded replicas, and fetch wanted replicas."""
         state, node = self._ports.state(), self._ports.node
         if state.level < PLACING_LEVEL:
             return
         known = contents(state)
         self._patience.follow(state, known)
-        for sha256 in self._fetching.keys() - known.keys():  # deleted since it began to come
+        for sha256 in self._fetching.keys() - known.keys():  # Deleted during the transfer.
             await self._ports.mover().cancel(sha256)
         stored = await self._ports.images.list()
         if any(image.sha256 not in known for image in stored):
             await self._sweep()
         for image in stored:
             records = known.get(image.sha256, [])
-            if records and node not in {one for record in records for one in record.holders}:
+            if records and node not in {holder for record in records for holder in record.holders}:
                 await self._try(image.sha256, partial(self._copies.tell, image.sha256))
         await self._miss(state, known, {image.sha256 for image in stored})
         missing_ms, held, room = (
@@ -120,7 +120,7 @@ class ImageLoop:
             wanted = wants(state, node, missing_ms)
             return wanted, drops(state, node, held, room, wanted)
 
-        # Apart from the loop: with a thousand nodes it takes some tenths of a second.
+        # Runs in a thread, because with a thousand nodes it takes some tenths of a second.
         wanted, going = await asyncio.to_thread(decide)
         for drop in going:
             await self._try(drop.sha256, partial(self._give_up, drop))
@@ -130,8 +130,10 @@ class ImageLoop:
     async def _miss(
         self, state: ClusterState, known: dict[str, list[ImageRecord]], stored: set[str]
     ) -> None:
-        """Tell of copies that are to be here and are not, or are no images any more."""
-        here = {one for one, records in known.items() if self._ports.node in sources(records)}
+        """Report the replicas that the state lists on this node but that are missing or invalid."""
+        here = {
+            content for content, records in known.items() if self._ports.node in sources(records)
+        }
         for sha256 in sorted(here - stored):
             await self._try(sha256, partial(self._copies.miss, sha256))
 
@@ -153,7 +155,7 @@ class ImageLoop:
         return Room(total_bytes=used + free, free_bytes=free)
 
     def _begin(self, want: Want) -> None:
-        """Fetch an image beside the others, if it is its turn."""
+        """Start fetching an image in the background, unless a limit or a backoff prevents it."""
         busy = want.priority is not Priority.BOOT and len(self._fetching) >= AT_ONCE
         if busy or want.sha256 in self._fetching or not self._patience.may(want.sha256):
             return
@@ -175,7 +177,7 @@ class ImageLoop:
         await self._copies.give_up(drop.sha256)
 
     async def _try(self, sha256: str, work: Callable[[], Awaitable[None]]) -> None:
-        """Do something about an image, unless it has just failed."""
+        """Run `work` for an image, unless the image is in backoff after a failure."""
         if not self._patience.may(sha256):
             return
         try:
@@ -188,7 +190,7 @@ class ImageLoop:
 
 
 class _Patience:
-    """What failed is left alone for a while, or until its records change."""
+    """Per-image backoff after failures. A change of the image's records resets the backoff."""
 
     def __init__(self) -> None:
         self._failures: dict[str, int] = {}
@@ -197,37 +199,43 @@ class _Patience:
         self._missing_since: dict[str, float] = {}
 
     def follow(self, state: ClusterState, known: dict[str, list[ImageRecord]]) -> None:
-        """Take note of the records as they are now."""
-        for sha256 in [one for one in self._until if known.get(one) != self._records.get(one)]:
+        """Update the backoffs and the under-replicated images from the current records."""
+        for sha256 in [
+            content for content in self._until if known.get(content) != self._records.get(content)
+        ]:
             self.worked(sha256)
         self._records = known
-        missing = {one for one, records in known.items() if _lacks_copies(state, records)}
+        missing = {content for content, records in known.items() if _lacks_copies(state, records)}
         now = time.monotonic()
-        self._missing_since = {one: self._missing_since.get(one, now) for one in missing}
+        self._missing_since = {
+            content: self._missing_since.get(content, now) for content in missing
+        }
 
     def missing_ms(self) -> dict[str, int]:
-        """For how long each content has lacked copies."""
+        """Return for how many milliseconds each image has been under-replicated, by SHA-256."""
         now = time.monotonic()
-        return {one: int((now - since) * 1000) for one, since in self._missing_since.items()}
+        return {
+            content: int((now - since) * 1000) for content, since in self._missing_since.items()
+        }
 
     def may(self, sha256: str) -> bool:
-        """Whether it is time to try."""
+        """Return whether the image may be tried now."""
         return time.monotonic() >= self._until.get(sha256, 0.0)
 
     def seconds(self, at_most: float) -> float:
-        """How long until something may be tried again."""
+        """Return the seconds until the next backoff ends, capped at `at_most`."""
         now = time.monotonic()
         return min([at_most, *(until - now for until in self._until.values() if until > now)])
 
     def failed(self, sha256: str, *, for_good: bool) -> None:
-        """Leave it alone: for ever longer, or until somebody changes something about it."""
+        """Increase the image's backoff or, with `for_good`, wait until its records change."""
         count = self._failures.get(sha256, 0)
         self._failures[sha256] = count + 1
         seconds = RETRY_SECONDS[min(count, len(RETRY_SECONDS) - 1)]
         self._until[sha256] = float("inf") if for_good else time.monotonic() + seconds
 
     def worked(self, sha256: str) -> None:
-        """Nothing stands against the next try."""
+        """Reset the image's backoff."""
         self._failures.pop(sha256, None)
         self._until.pop(sha256, None)
 
@@ -237,7 +245,7 @@ def _lacks_copies(state: ClusterState, records: list[ImageRecord]) -> bool:
 
 
 def _relevant(state: ClusterState, node: str) -> tuple[object, ...]:
-    """What decides on images, but for the time."""
+    """Return the parts of the state that image decisions depend on, except the time."""
     return (
         state.images,
         state.nodes,

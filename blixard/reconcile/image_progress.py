@@ -1,4 +1,4 @@
-"""What a VM says while it waits for an image that comes from other nodes."""
+"""The status message of a VM that waits for an image from other nodes."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from blixard.model.sizes import format_bytes
 from blixard.model.transfer import Transfer, TransferPhase
 
 PROGRESS_SECONDS = 5.0
-"""How often it is said anew; each time is an entry of the log."""
+"""How often the message is updated. Each update is a log entry."""
 
 Report = Callable[[VmRecord, VmReport], Awaitable[None]]
 
 
 class Waiting:
-    """Hears how a transfer stands, and says so in a VM's status: at once, then now and then."""
+    """Reports a transfer's progress in a VM's status: at once, and then periodically."""
 
     def __init__(self, record: VmRecord, image: str, report: Report) -> None:
         self._record = record
@@ -27,7 +27,7 @@ class Waiting:
         self._told = float("-inf")
 
     async def __call__(self, transfer: Transfer) -> None:
-        """As `image_copies.Told`."""
+        """Handle a progress update. Implements `blixard.reconcile.image_copies.Told`."""
         if time.monotonic() - self._told < PROGRESS_SECONDS:
             return
         self._told = time.monotonic()
@@ -36,13 +36,15 @@ class Waiting:
 
 
 def said(image: str, transfer: Transfer) -> str:
-    """How a transfer stands, in one line. Pure."""
+    """Return a one-line description of a transfer's progress. Pure."""
     size = format_bytes(transfer.total_bytes)
     if transfer.phase is TransferPhase.WAITING:
         return f"waiting for image {image} ({size})"
     if transfer.phase is TransferPhase.VERIFYING:
         return f"verifying image {image} ({size})"
-    givers = " and ".join(one.node for one in transfer.sources if one.bytes and not one.problem)
+    senders = " and ".join(
+        peer.node for peer in transfer.sources if peer.bytes and not peer.problem
+    )
     left = "" if transfer.eta_seconds is None else f", {transfer.eta_seconds} s left"
-    source = f" from {givers}" if givers else ""
+    source = f" from {senders}" if senders else ""
     return f"fetching image {image}{source}: {format_bytes(transfer.done_bytes)} of {size}{left}"

@@ -1,7 +1,7 @@
-"""Which copies of images a node gives up, and what it has room for. Pure.
+"""Decides which image replicas a node evicts, and which images it has space for. Pure.
 
-A copy that something needs never goes: `state.replicas.why_kept` says so here, and once more when
-the cluster is asked. Of the others some go by the cluster's rules, and some to make room.
+A needed replica is never evicted. `blixard.state.replicas.why_kept` checks this here, and again
+when the drop is applied. Other replicas are evicted by the cluster's rules or to free space.
 """
 
 from __future__ import annotations
@@ -17,14 +17,18 @@ from blixard.state.image_sources import sources
 from blixard.state.replicas import is_used_on, why_kept
 
 FULL_PERCENT = 95
-"""From here on copies go that nobody needs."""
+"""The disk usage above which unneeded replicas are evicted."""
 CALM_PERCENT = 90
-"""So far they go, and so far a node is filled with what may be needed one day. The two are apart,
-so that nothing is fetched that would have to go again."""
+"""Eviction stops at this usage, and prefetching fills a node only up to it.
+
+The gap to FULL_PERCENT prevents fetching images that would be evicted again.
+"""
 
 
 class Held(Value, frozen=True):
-    """A copy on this node's disk: what it takes there, and when it came or was last verified."""
+    """A replica on this node's disk: its allocated size, and when it arrived or was last
+    verified.
+    """
 
     sha256: str
     allocated_bytes: int
@@ -32,35 +36,39 @@ class Held(Value, frozen=True):
 
 
 class Room(Value, frozen=True):
-    """What images may take on this node in all, and how much of it is free."""
+    """The total and the free space for images on this node."""
 
     total_bytes: int
     free_bytes: int
 
     def up_to(self, percent: int) -> int:
-        """So many bytes are free until the node is filled so far; negative where it is fuller."""
+        """Return the bytes that fit until the usage reaches `percent`; negative above that
+        usage.
+        """
         return self.free_bytes - self.total_bytes * (100 - percent) // 100
 
 
 class Drop(Value, frozen=True):
-    """A copy that is to go. `reason` is for people."""
+    """A replica to evict, with a human-readable `reason`."""
 
     sha256: str
     reason: str
 
 
 def fitting(wanted: Iterable[Want], room: Room) -> tuple[Want, ...]:
-    """Those for which there is room now, counted together."""
+    """Return the wanted images that fit on the disk together."""
     return tuple(want for want, lacking in _counted(wanted, room) if not lacking)
 
 
 def without_room(wanted: Iterable[Want], room: Room) -> dict[str, int]:
-    """The contents for which there is no room now, and the bytes that each lacks."""
+    """Return the missing bytes, by SHA-256, of the wanted images that do not fit."""
     return {want.sha256: lacking for want, lacking in _counted(wanted, room) if lacking}
 
 
 def _counted(wanted: Iterable[Want], room: Room) -> Iterator[tuple[Want, int]]:
-    """Each with the bytes that it lacks; what fits takes its room from those after it."""
+    """Yield each image with its missing bytes. An image that fits uses up space for later
+    images.
+    """
     for want in wanted:
         spare = want.priority is Priority.PREFETCH
         left = room.up_to(CALM_PERCENT) if spare else room.free_bytes
@@ -70,9 +78,9 @@ def _counted(wanted: Iterable[Want], room: Room) -> Iterator[tuple[Want, int]]:
 
 
 def spare_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -> int:
-    """What the copies take that would go if room were needed.
+    """Return the total size of the replicas that could be evicted to free space.
 
-    :param stored: what each content takes on the node's disk.
+    :param stored: the allocated bytes of each image on the node, by SHA-256.
     """
     known = contents(state)
     found = 0
@@ -83,7 +91,7 @@ def spare_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -> in
 
 
 def _may_go(state: ClusterState, sha256: str, node: str, holders: frozenset[str]) -> bool:
-    # For most copies that is the answer; `why_kept` looks at all VMs of the node to name one.
+    # A fast path for most replicas: `why_kept` goes through all VMs of the node to name one.
     if node not in holders or is_used_on(state, node, sha256):
         return False
     return not why_kept(state, sha256, node, holders)
@@ -92,50 +100,51 @@ def _may_go(state: ClusterState, sha256: str, node: str, holders: frozenset[str]
 def drops(
     state: ClusterState, node: str, held: Iterable[Held], room: Room, wanted: Iterable[Want] = ()
 ) -> tuple[Drop, ...]:
-    """The copies that a node gives up now.
+    """Return the replicas that the node evicts now.
 
-    :param wanted: what it is to fetch: the most urgent that does not fit is made room for.
+    :param wanted: the images to fetch, most urgent first. Space is freed for the first image that
+        is not a prefetch.
     """
-    copies = {one.sha256: one for one in held}
+    replicas = {stored.sha256: stored for stored in held}
     known = contents(state)
     guesses = predicted(state, node)
     going: list[Drop] = []
     spare: list[tuple[tuple[int, int], Held]] = []
-    for sha256, copy in copies.items():
+    for sha256, replica in replicas.items():
         records = known.get(sha256, [])
         if not _may_go(state, sha256, node, sources(records)):
             continue
         asked = asked_for(records, state.nodes[node]) is not None
-        used_ms = _last_use(state, records, node, copy)
+        used_ms = _last_use(state, records, node, replica)
         if not asked and sha256 not in guesses and (why := _outlived(state, records, used_ms)):
             going.append(Drop(sha256, why))
         else:
-            spare.append(((2 if asked else int(sha256 in guesses), used_ms), copy))
-    gained = sum(copies[one.sha256].allocated_bytes for one in going)
+            spare.append(((2 if asked else int(sha256 in guesses), used_ms), replica))
+    gained = sum(replicas[drop.sha256].allocated_bytes for drop in going)
     needed = _needed(room, wanted)
-    for _, copy in sorted(spare, key=lambda one: (one[0], one[1].sha256)):
+    for _, replica in sorted(spare, key=lambda entry: (entry[0], entry[1].sha256)):
         if gained >= needed:
             break
-        going.append(Drop(copy.sha256, "the image store is full"))
-        gained += copy.allocated_bytes
+        going.append(Drop(replica.sha256, "the image store is full"))
+        gained += replica.allocated_bytes
     return tuple(going)
 
 
 def _needed(room: Room, wanted: Iterable[Want]) -> int:
-    """The bytes to be gained; 0 where there is room enough."""
+    """Return the number of bytes to free, or 0 if there is enough space."""
     crowded = -room.up_to(CALM_PERCENT) if room.up_to(FULL_PERCENT) < 0 else 0
     urgent = (want.size_bytes for want in wanted if want.priority is not Priority.PREFETCH)
     return max(0, crowded, next(urgent, 0) - room.free_bytes)
 
 
-def _last_use(state: ClusterState, records: list[ImageRecord], node: str, copy: Held) -> int:
-    """When a guest was last started here from the image, or else when its copy came (Unix ms)."""
+def _last_use(state: ClusterState, records: list[ImageRecord], node: str, replica: Held) -> int:
+    """Return the later of the image's last launch on the node and the replica's time (Unix ms)."""
     started = (state.launches.get(f"{image.name}@{node}") for image in records)
-    return max(copy.since_ms, *(one.last_ms for one in started if one is not None), 0)
+    return max(replica.since_ms, *(launch.last_ms for launch in started if launch is not None), 0)
 
 
 def _outlived(state: ClusterState, records: list[ImageRecord], used_ms: int) -> str:
-    """Why the cluster's rules have a copy go that nobody needs; '' where they do not."""
+    """Return why the cluster's rules evict an unneeded replica, or '' if they do not."""
     rules = state.image_rules
     days = (state.clock_ms - used_ms) // DAY_MS
     if rules.unused_days and days >= rules.unused_days:

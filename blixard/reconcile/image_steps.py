@@ -1,11 +1,11 @@
-"""How a copy of an image comes to a node and goes, step by step. Pure.
+"""The protocols for adding and removing an image replica on a node, as sequences of steps. Pure.
 
-Each is a generator that yields what is to be done next and is sent what came of it. So the very
-steps that a node takes are also tried in every order against those of others (tests/reconcile).
+Each protocol is a generator that yields the next step and is sent the step's result. The tests
+(tests/reconcile) can therefore run the real steps of several nodes in every interleaving.
 
-What keeps a copy that is needed: a node says that it has one only while it holds the file, and
-gives one up only while nobody else can hold it, from before the cluster is asked until the file is
-gone.
+Two rules protect a needed replica. A node reports a replica only while it holds the file. A node
+drops a replica only under an exclusive claim, which lasts from before the proposal until the file
+is removed.
 """
 
 from __future__ import annotations
@@ -31,45 +31,48 @@ from blixard.state.witnesses import is_confirmed
 
 
 class Look(Value, frozen=True):
-    """Answered with the state as this node has it."""
+    """Read the state. The result is this node's current state."""
 
 
 class Hold(Value, frozen=True):
-    """Keep the file from going, from now to the end.
+    """Protect the file from removal until the protocol ends.
 
-    Answered with its manifest's digest, '' where it has none; None: there is no whole one here.
+    The result is the manifest's digest, '' without a manifest, or None if this node has no complete
+    replica.
     """
 
     sha256: str
 
 
 class Claim(Value, frozen=True):
-    """Have the file alone, from now to the end. Answered False where somebody holds it."""
+    """Take the file exclusively until the protocol ends. The result is False if it is held."""
 
     sha256: str
 
 
 class Fetch(Value, frozen=True):
-    """Bring the file here from other nodes. Answered None."""
+    """Fetch the file from other nodes. The result is None."""
 
     order: FetchOrder
 
 
 class Ask(Value, frozen=True):
-    """Ask nodes whether their copy is whole. Answered with the names of those that say so."""
+    """Ask nodes whether their replica is complete. The result is the names of those that
+    confirm.
+    """
 
     sha256: str
     nodes: tuple[str, ...]
 
 
 class Propose(Value, frozen=True):
-    """Answered with the outcome."""
+    """Propose a command. The result is its outcome."""
 
     body: c.Body
 
 
 class Remove(Value, frozen=True):
-    """Remove the file, which is claimed. Answered None."""
+    """Remove the claimed file. The result is None."""
 
     sha256: str
 
@@ -79,12 +82,12 @@ Steps: TypeAlias = Generator[Step, Any, None]
 
 
 def keep(node: str, sha256: str, priority: Priority = Priority.BOOT) -> Generator[Step, Any, str]:
-    """Have a copy here, held to the end; the digest of its manifest.
+    """Hold a replica on this node, fetching it if necessary, and return its manifest's digest.
 
-    Also for one that has just been imported: it may have gone in the same moment, since others have
-    the same.
+    A newly imported image needs this too: it may have been evicted concurrently, because other
+    nodes have the same content.
 
-    :raises BlixardError: why there can be none.
+    :raises BlixardError: if the image cannot be fetched.
     """
     while (manifest := (yield Hold(sha256))) is None:
         state: ClusterState = yield Look()
@@ -93,19 +96,19 @@ def keep(node: str, sha256: str, priority: Priority = Priority.BOOT) -> Generato
 
 
 def take_in(node: str, sha256: str, priority: Priority) -> Steps:
-    """As `keep`, and have the cluster know of it."""
+    """Like `keep`, and also record the replica in the cluster."""
     manifest = yield from keep(node, sha256, priority)
     yield from _tell(node, sha256, manifest)
 
 
 def tell(node: str, sha256: str) -> Steps:
-    """Have the cluster know of a copy, unless it has gone since it was seen."""
+    """Record a replica in the cluster, unless it has been removed since it was seen."""
     if (manifest := (yield Hold(sha256))) is not None:
         yield from _tell(node, sha256, str(manifest))
 
 
 def _tell(node: str, sha256: str, manifest: str) -> Steps:
-    """Have the cluster know of a copy that is held."""
+    """Record a held replica in the cluster."""
     state: ClusterState = yield Look()
     if node not in sources(names_of(state, sha256)):
         manifest = digest_at_level(manifest, state.level)
@@ -113,9 +116,9 @@ def _tell(node: str, sha256: str, manifest: str) -> Steps:
 
 
 def give_up(node: str, sha256: str) -> Steps:
-    """Remove this node's copy, if the cluster can do without it.
+    """Remove this node's replica, if the cluster does not need it.
 
-    :raises BlixardError: FAILED_PRECONDITION with why it stays.
+    :raises BlixardError: FAILED_PRECONDITION with the reason why the replica must stay.
     """
     if not (yield Claim(sha256)):
         raise BlixardError(
@@ -125,7 +128,7 @@ def give_up(node: str, sha256: str) -> Steps:
         )
     state: ClusterState = yield Look()
     others = sources(names_of(state, sha256)) - {node}
-    if reason := why_kept(state, sha256, node, others):  # before anybody is asked in vain
+    if reason := why_kept(state, sha256, node, others):  # Checked first, to avoid needless calls.
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="node")
     confirmed = yield Ask(sha256, tuple(sorted(others)))
     body = c.DropReplica(sha256=sha256, node=node, confirmed=tuple(sorted(confirmed)))
@@ -134,15 +137,16 @@ def give_up(node: str, sha256: str) -> Steps:
 
 
 def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority) -> FetchOrder:
-    """What the mover is told to bring an image here.
+    """Return the request that makes the transfer process fetch an image to this node.
 
-    :raises BlixardError: NOT_FOUND, FAILED_PRECONDITION where no other node has it whole.
+    :raises BlixardError: NOT_FOUND for an unknown image, and FAILED_PRECONDITION if no other node
+        has a complete replica.
     """
     records = names_of(state, sha256)
     if not records:
         raise BlixardError(Code.NOT_FOUND, f"there is no image with sha256 {sha256}")
     holders = order_of_fetching(state, records, node)
-    image = min(records, key=lambda one: one.key)
+    image = min(records, key=lambda record: record.key)
     if not holders:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -150,10 +154,15 @@ def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority)
             f"{image.key} (its sha256 is {sha256})",
         )
     others = others_fetching(state, records, node)
-    # Names of one content may have a manifest of each kind. Old holders have the old one.
+    # Different names of one content may have manifests of different kinds. Nodes that got their
+    # replica earlier have the older kind.
     manifest = min(
-        (str(one.manifest) for one in records if one.manifest),
-        key=lambda one: (not is_confirmed(records, one), Kind.of(one) is not Kind.SHA256, one),
+        (str(record.manifest) for record in records if record.manifest),
+        key=lambda digest: (
+            not is_confirmed(records, digest),
+            Kind.of(digest) is not Kind.SHA256,
+            digest,
+        ),
         default="",
     )
     return FetchOrder(
@@ -163,7 +172,7 @@ def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority)
         manifest_digest=manifest,
         is_confirmed=is_confirmed(records, manifest),
         others=tuple(others),
-        near=tuple(one for one in (*holders, *others) if in_one_region(state, node, one)),
+        near=tuple(peer for peer in (*holders, *others) if in_one_region(state, node, peer)),
         priority=priority,
     )
 

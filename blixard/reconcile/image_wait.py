@@ -1,4 +1,4 @@
-"""A VM's wait for the images that its node lacks. Its deletion does not wait for them."""
+"""Waits for the images that a VM needs and its node lacks. Deleting the VM ends the wait."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.reconcile.ports import Ports
 
 
 class ImageWait:
-    """Of one VM's worker. `report` is told how far the transfers are."""
+    """The image wait of one VM's worker. `report` is called with the transfers' progress."""
 
     def __init__(self, uuid: str, ports: Ports, report: Report) -> None:
         self._uuid = uuid
@@ -21,9 +21,11 @@ class ImageWait:
         self._waiting: asyncio.Timeout | None = None
 
     async def come(self, record: VmRecord, *, discs: bool) -> bool:
-        """Have its image here, and its `discs`. False where the VM is deleted before that.
+        """Fetch the VM's image and, with `discs`, its CD-ROM images.
 
-        :raises BlixardError: why one cannot be had.
+        Return False if the VM is deleted first.
+
+        :raises BlixardError: if an image cannot be fetched.
         """
         needed = [(record.image, record.image_sha256)]
         if discs and record.cdrom_sha256 is not UNSET:
@@ -45,7 +47,10 @@ class ImageWait:
         return True
 
     def end_if_deleted(self) -> None:
-        """To be called when the VM's record has changed. The transfer goes on, for others."""
+        """End the wait if the VM is being deleted. Call this whenever the VM's record changes.
+
+        The transfer continues, because other VMs may need the image.
+        """
         if self._waiting is not None and not self._waiting.expired():
             record = self._ports.state().vms.get(self._uuid)
             if record is not None and record.deleting:

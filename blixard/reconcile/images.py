@@ -1,7 +1,7 @@
-"""Which images a node is to have, and why. Pure: each node finds the same answer for all of them.
+"""Decides which images a node should have, and why. Pure, so all nodes reach the same result.
 
-What is asked for comes first: pins, copies that are missing, orders to prefetch. Then what a node
-will probably need, going by what guests were started from on it.
+Explicit demand comes first: pins, missing replicas and prefetch requests. Then come the images that
+the node will probably need, predicted from its past launches.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from blixard.state.image_sources import sources
 from blixard.state.replicas import is_used_on, selects, users_on, wanted_replicas
 
 ZONE, REGION = "zone", "region"
-"""The labels of a node that say what it may fail together with."""
+"""The node labels that identify failure domains."""
 TAKEOVER_MS = 300_000
-"""How long a copy may be missing before one more node makes it: the one before may be down."""
+"""How long a replica may be missing before one more node creates it, as the first may be down."""
 STARTS_MIN = 2
-"""So many guests started from an image say that a node needs it: one may have been a trial."""
+"""The number of launches from which a node is predicted to need an image. One may be a test."""
 DAY_MS = 86_400_000
 
 
 class Want(Value, frozen=True):
-    """A content that is to come to a node. `reason` is for people."""
+    """An image that a node should fetch, with a human-readable `reason`."""
 
     sha256: str
     size_bytes: int
@@ -36,7 +36,7 @@ class Want(Value, frozen=True):
 
 
 def contents(state: ClusterState) -> dict[str, list[ImageRecord]]:
-    """The records of each content, all in order of their names."""
+    """Return the image records grouped by SHA-256, sorted by name."""
     found: dict[str, list[ImageRecord]] = {}
     for key in sorted(state.images):
         image = state.images[key]
@@ -47,9 +47,9 @@ def contents(state: ClusterState) -> dict[str, list[ImageRecord]]:
 def wants(
     state: ClusterState, node: str, missing_ms: Mapping[str, int] | None = None
 ) -> tuple[Want, ...]:
-    """What a node is to fetch, most urgent first.
+    """Return the images that a node should fetch, most urgent first.
 
-    :param missing_ms: for how long copies of a content have been missing, as far as the node knows.
+    :param missing_ms: how long this node has seen each image under-replicated, by SHA-256.
     """
     here = state.nodes.get(node)
     if here is None or not here.shares_images:
@@ -59,16 +59,16 @@ def wants(
     held = {sha256: vm for vm in standbys for _, sha256 in vm.images}
     found = []
     for sha256, records in contents(state).items():
-        whole = sources(records)
-        if node in whole or not whole:
+        complete = sources(records)
+        if node in complete or not complete:
             continue
         reason: tuple[Priority, str] | None = None
         if any(node in image.damaged_on for image in records):
-            # Where there is none at all, the VM's own worker fetches it.
+            # If the node never had a replica, the VM's worker fetches the image.
             reason = Priority.REPLICA, "the copy here is damaged or gone"
             if (user := users_on(state, node).get(sha256)) is not None:
-                who = user_named(state, user)
-                reason = Priority.BOOT, f"{who} needs it, and the copy here is damaged or gone"
+                vm_name = user_named(state, user)
+                reason = Priority.BOOT, f"{vm_name} needs it, and the copy here is damaged or gone"
         if reason is None and sha256 in held:
             reason = Priority.REPLICA, f"the copy of {user_named(state, held[sha256])} needs it"
         reason = reason or asked_for(records, here)
@@ -83,12 +83,12 @@ def wants(
 
 
 def user_named(state: ClusterState, vm: VmRecord) -> str:
-    """A VM as whoever looks at this state may know it."""
+    """Return the VM's name for a message, or a placeholder if a scoped state hides the VM."""
     return "another tenant's VM" if state.vm(vm.name) is None else f"VM {vm.name}"
 
 
 def asked_for(records: Iterable[ImageRecord], node: NodeRecord) -> tuple[Priority, str] | None:
-    """Why somebody wants a content on that very node; None where nobody does."""
+    """Return the priority and reason if the image is pinned or prefetched to the node, or None."""
     records = list(records)
     for image in records:
         if by := selects(image.placed.pins, node):
@@ -100,13 +100,14 @@ def asked_for(records: Iterable[ImageRecord], node: NodeRecord) -> tuple[Priorit
 
 
 def predicted(state: ClusterState, node: str) -> dict[str, str]:
-    """The contents that a node will probably need, and why: the newest version of each image that
-    guests were started from on it of late.
+    """Return the images that a node will probably need, with the reason, by SHA-256.
+
+    These are the newest versions of the images that guests were recently started from on the node.
     """
     found: dict[str, str] = {}
     if not state.image_rules.predict:
         return found
-    for launch in sorted(state.launches.values(), key=lambda one: one.key):
+    for launch in sorted(state.launches.values(), key=lambda record: record.key):
         ago_ms = state.clock_ms - launch.last_ms
         if launch.node != node or launch.count < STARTS_MIN or ago_ms >= LAUNCHES_FORGOTTEN_MS:
             continue
@@ -119,33 +120,35 @@ def predicted(state: ClusterState, node: str) -> dict[str, str]:
 
 
 def copies_missing(state: ClusterState, records: list[ImageRecord]) -> int:
-    """How many whole copies a content lacks, with those that are asked for on certain nodes."""
+    """Return how many replicas an image lacks. Pinned and prefetched replicas count as present."""
     return max(0, wanted_replicas(state, records) - len(_settled(state, records)))
 
 
 def order_of_fetching(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
-    """The nodes that have a content, nearest to `node` first: same zone, then same region."""
-    return sorted(sources(records) - {node}, key=lambda one: (_distance(state, node, one), one))
+    """Return the nodes that have the image, nearest to `node` first: same zone, then same
+    region.
+    """
+    return sorted(sources(records) - {node}, key=lambda peer: (_distance(state, node, peer), peer))
 
 
 def others_fetching(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
-    """The other nodes that fetch a content now, as far as the state tells, nearest first."""
+    """Return the other nodes that should be fetching the image now, nearest first."""
     sha256 = records[0].sha256
     wanting = {
-        one.name
-        for one in state.nodes.values()
-        if asked_for(records, one) is not None or is_used_on(state, one.name, sha256)
+        peer.name
+        for peer in state.nodes.values()
+        if asked_for(records, peer) is not None or is_used_on(state, peer.name, sha256)
     }
     wanting.update(node for image in records for node in image.damaged_on)
     wanting.update(islice(_by_spread(state, records), copies_missing(state, records)))
     wanting -= sources(records) | {node}
-    return sorted(wanting, key=lambda one: (_distance(state, node, one), one))
+    return sorted(wanting, key=lambda peer: (_distance(state, node, peer), peer))
 
 
 def _copy_due(
     state: ClusterState, records: list[ImageRecord], here: NodeRecord, missing_ms: int
 ) -> tuple[Priority, str] | None:
-    """Whether it is this node's turn to make a copy that the rules ask for."""
+    """Return the priority and reason if this node should create a missing replica, or None."""
     if not (missing := copies_missing(state, records)):
         return None
     turns = missing + missing_ms // TAKEOVER_MS
@@ -156,30 +159,34 @@ def _copy_due(
 
 
 def _settled(state: ClusterState, records: list[ImageRecord]) -> frozenset[str]:
-    """The nodes that have a content, or will get it whatever the number of copies is."""
-    whole = sources(records)
+    """Return the nodes that have the image, or will get it because of a pin or a prefetch."""
+    complete = sources(records)
     if not any(image.placed.pins or image.placed.prefetch for image in records):
-        return whole  # as most are: not each node has to be asked
-    return whole | {one.name for one in state.nodes.values() if asked_for(records, one) is not None}
+        return complete  # The common case, which needs no check of every node.
+    return complete | {
+        peer.name for peer in state.nodes.values() if asked_for(records, peer) is not None
+    }
 
 
 def _by_spread(state: ClusterState, records: list[ImageRecord]) -> Iterator[str]:
-    """The nodes that have no copy, in the order in which they are to make one.
+    """Yield the nodes without a replica, in the order in which they should create one.
 
-    First those whose own is damaged: they fetch it anyway. Then where no copy is in the region,
-    then in the zone. Among equals the content decides, so that the images of a cluster do not all
-    gather on the same nodes.
+    Nodes with a damaged replica come first, because they fetch the image anyway. Then come nodes
+    with the fewest replicas in their region, and then in their zone. A hash of the content and the
+    node name breaks ties, so that images do not all gather on the same nodes.
     """
     have = _settled(state, records)
     places = [_place(state, name) for name in have]
-    left = [one.name for one in state.nodes.values() if one.shares_images and one.name not in have]
-    sha256, damaged = records[0].sha256, {one for image in records for one in image.damaged_on}
+    left = [
+        peer.name for peer in state.nodes.values() if peer.shares_images and peer.name not in have
+    ]
+    sha256, damaged = records[0].sha256, {peer for image in records for peer in image.damaged_on}
 
     def key(name: str) -> tuple[bool, int, int, bytes]:
         place = _place(state, name)
-        drawn = hashlib.sha256(f"{sha256}/{name}".encode()).digest()
+        tiebreak = hashlib.sha256(f"{sha256}/{name}".encode()).digest()
         in_region = sum(place[0] == other for other, _ in places)
-        return name not in damaged, in_region, places.count(place), drawn
+        return name not in damaged, in_region, places.count(place), tiebreak
 
     while left:
         following = min(left, key=key)
@@ -194,15 +201,15 @@ def _place(state: ClusterState, name: str) -> tuple[str, str]:
     return labels.get(REGION, ""), labels.get(ZONE, "")
 
 
-def _distance(state: ClusterState, one: str, other: str) -> int:
-    """0 within a zone, 1 within a region, 2 beyond."""
-    (region, zone), (other_region, other_zone) = _place(state, one), _place(state, other)
+def _distance(state: ClusterState, node: str, other: str) -> int:
+    """Return 0 within a zone, 1 within a region, and 2 otherwise."""
+    (region, zone), (other_region, other_zone) = _place(state, node), _place(state, other)
     return 2 if region != other_region else int(zone != other_zone)
 
 
-def in_one_region(state: ClusterState, one: str, other: str) -> bool:
-    """Whether two nodes are in the same region, or in none."""
-    return _distance(state, one, other) < 2
+def in_one_region(state: ClusterState, node: str, other: str) -> bool:
+    """Return whether two nodes are in the same region, or both have none."""
+    return _distance(state, node, other) < 2
 
 
 def _in_words(selector: str) -> str:

@@ -1,8 +1,9 @@
-"""Which copy of a guest is the newest when its source's host has lost its power at the last moment.
+"""Decides which side has the newest data if a migration's source lost power at the switchover.
 
-The target had it whole, and the source did not hear so. Then the source's hypervisor may have let
-its own guest go on, and what that wrote is to be kept: nobody at the target knows of it. Where its
-disks were not written since, the one at the target is as new, and has its memory too.
+The target had the complete guest, but the source never got the confirmation. The source's
+hypervisor may then have resumed its own guest. The target knows nothing of that guest's writes, so
+they must be kept. If the source's disks were not written since, the target's copy is equally new
+and also has the guest's memory.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from blixard.reconcile.plan import is_off
 from blixard.reconcile.ports import Ports
 
 
-async def ended_after_sending(ports: Ports, one: OperationRecord, vm: VmRecord) -> bool:
-    """Whether the guest's process ended here once the target had it whole, and wrote nothing since.
+async def ended_after_sending(ports: Ports, operation: OperationRecord, vm: VmRecord) -> bool:
+    """Return whether the guest ended here after the target had it complete, with no later writes.
 
-    A source's hypervisor lets its guest go on only after some seconds of silence, and the target
-    says after one that it waits: a write that is newer than that word is one of a guest that went
-    on.
+    The source's hypervisor resumes its guest only after several seconds without an answer, while
+    the target reports the arrival after one second. A write that is newer than that report
+    therefore comes from a resumed guest.
     """
-    if one.arrived is not True or one.way is not MigrationWay.LIVE:
+    if operation.arrived is not True or operation.way is not MigrationWay.LIVE:
         return False
     seen = await ports.backend.observe(vm.uuid)
     if seen is None or not is_off(seen):
@@ -34,7 +35,7 @@ async def ended_after_sending(ports: Ports, one: OperationRecord, vm: VmRecord) 
         Path(ports.volumes.disk(volumes[disk.volume], read_only=disk.read_only).path)
         for disk in vm.spec.disks
     )
-    return await asyncio.to_thread(_last_write_ms, disks) < one.since_ms
+    return await asyncio.to_thread(_last_write_ms, disks) < operation.since_ms
 
 
 def _last_write_ms(disks: list[Path]) -> float:

@@ -1,6 +1,6 @@
-"""VMs that somebody has started on their node alone, while no majority could say whether they may.
+"""Starts VMs without quorum at an operator's request, and audits those starts later.
 
-Each is noted in a file before it starts, and told to the log once a majority is there.
+Each start is first recorded in a local file, and is proposed to the log once quorum returns.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _notes = msgspec.json.Decoder(tuple[NoteGuestAccess, ...])
 
 
 class LoneStarts:
-    """Runs until closed. `on_failure` hears of a defect."""
+    """Runs until closed. `on_failure` is called if the background task crashes."""
 
     def __init__(
         self, ports: Ports, note: Path, *, on_failure: Callable[[BaseException], None]
@@ -42,24 +42,24 @@ class LoneStarts:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin to tell of those that were started; the engine must have started."""
+        """Start proposing the recorded starts. The consensus engine must have started."""
         self._noted.set()
         self._task = spawn(self._run(), name="lone starts", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop; the next start goes on."""
+        """Stop. The daemon's next start continues from the file."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
 
     async def start_vm(self, vm: VmRecord, said: str) -> None:
-        """Start the guest here, whatever runs elsewhere.
+        """Start the guest on this node, even if it may be running elsewhere.
 
-        :param said: who wanted that and when, for the audit log.
-        :raises BlixardError: as Backend.start; and where it cannot be noted, or the cluster had its
-            majority for a moment and gave the VM to another node or to an operation.
+        :param said: who requested the start and when, for the audit log.
+        :raises BlixardError: as `Backend.start`; also if the start cannot be recorded, or if quorum
+            briefly returned and gave the VM to another node or to an operation.
         """
-        may = vm.uuid in self._ports.permits.epochs
+        had_permit = vm.uuid in self._ports.permits.epochs
         async with self._ports.hands.on(vm.uuid):
             require_permit(self._ports, vm.uuid)
             try:
@@ -68,7 +68,7 @@ class LoneStarts:
                     await self._write((*notes, NoteGuestAccess(uuid=vm.uuid, subject=said)))
                 await self._ports.backend.start(vm.uuid)
             except BlixardError:
-                if not may:
+                if not had_permit:
                     self._ports.permits.withdraw(vm.uuid)
                 raise
         _log.warning("a VM was started without the cluster", vm=vm.name, subject=said)
@@ -83,7 +83,7 @@ class LoneStarts:
                 self._noted.set()
 
     async def _told(self) -> bool:
-        """Whether the log has all that was noted. After a crash it may have one of them twice."""
+        """Propose all recorded starts and return whether that worked. A crash can duplicate one."""
         async with self._noting:
             notes = await in_thread(self._read)
             try:

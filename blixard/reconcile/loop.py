@@ -1,7 +1,7 @@
-"""The driver of one node's VMs: woken by changes of the state and by the hypervisor's events.
+"""The control loop for a node's VMs, woken by state changes and by hypervisor events.
 
-Each VM has a worker of its own, which looks, plans one step, takes it, and looks again; so a
-slow guest holds up no other. Workers of VMs at rest only wait for their bell.
+Each VM has its own worker, which observes, plans one step, executes it and observes again. A slow
+guest therefore delays no other. The worker of an idle VM sleeps until it is woken.
 """
 
 from __future__ import annotations
@@ -23,14 +23,16 @@ _log = structlog.get_logger(__name__)
 
 EVENTS_RETRY_SECONDS = 1.0
 LOOK_SECONDS = 60.0
-"""How often each VM is looked at whatever happens: libvirt announces no change of a definition's
-devices or memory, and nobody announces a QEMU that was stopped by a signal."""
+"""How often each VM is observed even without an event.
+
+libvirt sends no event when a definition's devices or memory change, or when a signal stops QEMU.
+"""
 
 
 class ReconcileLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself.
+    """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    `on_change` is told of each domain with which something has happened.
+    `on_change` is called with the UUID of each domain for which the hypervisor sends an event.
     """
 
     def __init__(self, ports: Ports, *, on_failure: Callable[[BaseException], None]) -> None:
@@ -41,12 +43,12 @@ class ReconcileLoop:
         self.on_change: Callable[[str], None] = lambda uuid: None
 
     def start(self) -> None:
-        """Begin; the backend must be open."""
+        """Start the loop. The backend must be open."""
         for work in (self._follow_state(), self._follow_events(), self._look_regularly()):
             self._tasks.append(spawn(work, name="reconcile", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Stop between steps; guests are left as they are."""
+        """Stop between steps. Guests are not touched."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -54,31 +56,35 @@ class ReconcileLoop:
         self._workers.clear()
 
     async def _follow_state(self) -> None:
-        ours = Residents(self._ports.node)
+        local_vms = Residents(self._ports.node)
         all_kept = False
         subnet = subnet_of(self._ports.state(), self._ports.node)
         async for _ in self._ports.watch():
-            changes = ours.catch_up(self._ports.state())
-            news = [one.new for one in changes if one.new is not None]
+            changes = local_vms.catch_up(self._ports.state())
+            updated = [change.new for change in changes if change.new is not None]
             try:
-                keep(self._ports.permits, ours.vms, news if all_kept else ours.vms.values())
+                keep(
+                    self._ports.permits,
+                    local_vms.vms,
+                    updated if all_kept else local_vms.vms.values(),
+                )
                 all_kept = True
             except BlixardError as error:
                 all_kept = False
                 _log.error("not every VM has its permit", error=str(error))
             for uuid, old, new in changes:
-                # Not for a report: it is what the VM's own worker has just seen.
+                # A report does not change the revision: the VM's own worker has just made it.
                 if new is not None and (old is None or old.revision != new.revision):
                     self._ring(uuid)
             for uuid, _old, new in changes:
                 if new is None and (worker := self._workers.pop(uuid, None)) is not None:
                     await worker.close()
-            if (told := subnet_of(self._ports.state(), self._ports.node)) != subnet:
-                subnet = told
-                self._ring_all()  # those on it can have other addresses now
+            if (new_subnet := subnet_of(self._ports.state(), self._ports.node)) != subnet:
+                subnet = new_subnet
+                self._ring_all()  # VMs on the nat network may need new addresses.
 
     def ring(self, uuid: str) -> None:
-        """Look at a VM again, if it is one that is worked on."""
+        """Wake the worker of a VM, if the VM has one."""
         if uuid in self._workers:
             self._workers[uuid].ring()
 
@@ -103,7 +109,7 @@ class ReconcileLoop:
             except BlixardError as error:
                 _log.error("the hypervisor's events were interrupted", error=str(error))
             await asyncio.sleep(EVENTS_RETRY_SECONDS)
-            self._ring_all()  # some may have been missed
+            self._ring_all()  # Events may have been missed.
 
     def _ring_all(self) -> None:
         _log.info("looking at all VMs again")

@@ -1,4 +1,4 @@
-"""Whether a running guest has the memory that it was given. Pure."""
+"""Checks whether a running guest has the memory size that its spec requests. Pure."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from blixard.vm.backend import DomainState, Observation
 
 
 def behind(record: VmRecord, seen: Observation) -> str:
-    """What a person should know of a guest that has not followed; empty where there is nothing.
+    """Return a status message if the guest's memory has not reached the requested size, or ''.
 
-    More than the limit that it was started with is not expected of it: that it must be started
-    again is said elsewhere.
+    The guest is not expected to exceed the maximum that it was started with. The need for a restart
+    is reported elsewhere.
     """
     wanted = min(record.spec.memory_mib, seen.max_memory_mib or 0)
     if (

@@ -1,8 +1,8 @@
-"""The leader's membership loop: brings the log's configuration to what the members table says.
+"""The membership loop: changes the Raft configuration to match the members table.
 
-It runs on every node, says where that is reached, and does the rest where it leads. Woken by
-changes of the table and of the leader; while something cannot be done yet, it looks again after a
-while.
+The loop runs on every node and keeps the node's own address up to date. Only the leader changes the
+configuration. The loop wakes when the table or the leader changes, and polls while a change has to
+wait.
 """
 
 from __future__ import annotations
@@ -27,14 +27,15 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 LOOK_SECONDS = 0.5
-"""How soon to look again at what cannot be done yet: nobody announces that a learner caught up."""
+"""The poll interval while a change waits. No event announces that a learner has caught up."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class MemberPorts:
-    """This node, the state, and the log's members. `address` is where other members reach it.
+    """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
-    `strays` are members that this node has met elsewhere than where the table has them, by number.
+    `strays` returns, by member ID, the addresses of members that this node has seen at a different
+    address than the table has.
     """
 
     node: str
@@ -48,7 +49,7 @@ class MemberPorts:
 
 
 class MemberLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: MemberPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -59,21 +60,21 @@ class MemberLoop:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin; the engine must have started."""
+        """Start the loop. The consensus engine must have started."""
         for work in (self._follow_state(), self._follow_leader(), self._run()):
             self._tasks.append(spawn(work, name="members", on_failure=self._on_failure))
 
     def moved(self, address: str) -> None:
-        """Other members reach this one there from now on: have the table say so."""
+        """Record this node's new address in the members table."""
         self._address = address
         self.look()
 
     def look(self) -> None:
-        """Look at once: something is not as the table has it."""
+        """Wake the loop, because the members table is out of date."""
         self._bell.set()
 
     async def close(self) -> None:
-        """Stop between steps; whoever leads next goes on."""
+        """Stop between steps. The next leader continues."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -98,7 +99,7 @@ class MemberLoop:
                     await self._bell.wait()
             except TimeoutError:
                 pass
-            self._bell.clear()  # before the look, so that no ring is lost
+            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
                 unfinished = await self._look()
             except BlixardError as error:
@@ -106,7 +107,7 @@ class MemberLoop:
                 self._say(error.message)
 
     async def _look(self) -> bool:
-        """Take steps until there is none to take; whether something is left to wait for."""
+        """Execute all steps that are possible now. Return whether a change is still waiting."""
         ports = self._ports
         own = ports.state().members.get(ports.node)
         if own is not None and own.address != self._address:
@@ -114,7 +115,7 @@ class MemberLoop:
         if ports.strays():
             await self._tell_of_strays()
         while ports.membership.standing().leads:
-            # A new leader may not have applied yet what the one before it was told.
+            # A new leader may not have applied all of its predecessor's entries yet.
             await ports.read_index()
             standing, state = ports.membership.standing(), ports.state()
             if not standing.leads or not state.cluster_id:
@@ -136,8 +137,8 @@ class MemberLoop:
         return False
 
     async def _tell_of_strays(self) -> None:
-        """Say for others where they are: who leads may look for them in vain, and they for it."""
-        await self._ports.read_index()  # they may have said it since
+        """Propose other members' new addresses, as they and the leader may not reach each other."""
+        await self._ports.read_index()  # They may have updated their addresses themselves.
         for number, address in self._ports.strays().items():
             member = self._ports.state().member_of(number)
             if member is not None:
@@ -162,14 +163,14 @@ class MemberLoop:
         )
 
     def _say(self, reason: str) -> None:
-        """Log once what the members wait for."""
+        """Log once why a membership change is waiting."""
         if reason and reason != self._said:
             _log.info("a change of the members waits", reason=reason)
         self._said = reason
 
 
 def _tell_of_limits(state: ClusterState) -> None:
-    """Say what an upgrade has made of how full nodes may be."""
+    """Log the capacity limits that an upgrade has introduced."""
     rules = state.placement_rules
     _log.info(
         "nodes have a capacity from now on: VMs that do not fit get a warning, and are refused "

@@ -1,9 +1,10 @@
-"""The leader's next step towards the log's configuration that the members table asks for.
+"""Plans the leader's next change of the Raft configuration, towards the members table. Pure.
 
-Pure, and decided anew after each step from what there is: whoever leads next goes on from there.
-Voters change one at a time. A host joins as a learner, so that it holds up nobody while it fetches
-the log, and gets its vote when it has caught up. Who does not answer goes first, for it weakens
-each majority; who does answer goes only after others have come. Agents have no place in it.
+Each step is planned from the current configuration, so a new leader can continue at any point.
+Voters change one at a time. A node joins as a learner, so that it delays no commit while it fetches
+the log, and is promoted when it has caught up. Departing voters that are unreachable are demoted
+first, because they endanger the quorum. Reachable ones are demoted after new voters were added.
+Agents are not in the Raft configuration.
 """
 
 from __future__ import annotations
@@ -27,30 +28,30 @@ from blixard.state.cluster import ClusterState
 from blixard.state.levels import known_to_all
 
 CAUGHT_UP_ENTRIES = 1000
-"""A learner that lacks no more than these gets its vote: they are some round trips behind."""
+"""A learner at most this many entries behind is promoted. That is a few round trips."""
 
 
 class HandOver(msgspec.Struct, frozen=True):
-    """Leadership goes to another voter, since this one is to go."""
+    """Transfer leadership to another voter, because the current leader is to lose its vote."""
 
     to: int
 
 
 class Waiting(msgspec.Struct, frozen=True):
-    """Something is to change that cannot yet; `reason` says why."""
+    """A change is needed but not possible yet, for the given `reason`."""
 
     reason: str
 
 
 Step: TypeAlias = ConfChange | HandOver | Waiting
 Roles: TypeAlias = Mapping[int, MemberRole]
-"""What each member is to be, by number."""
+"""The desired role of each member, by member ID."""
 
 
 def next_command(state: ClusterState, founder: MemberRecord) -> Body | None:
-    """What the leader proposes before it looks at the configuration; None where nothing is due.
+    """Return the command that must precede configuration changes, or None if none is due.
 
-    :param founder: the leader itself, as the only voter of a state that knows no members yet.
+    :param founder: the leader itself, to be admitted as the only voter if there are no members yet.
     """
     level = min(known_to_all(state), FEATURE_LEVEL)
     if level > state.level:
@@ -61,7 +62,7 @@ def next_command(state: ClusterState, founder: MemberRecord) -> Body | None:
 
 
 def next_step(roles: Roles, standing: Standing, following: Mapping[int, Following]) -> Step | None:
-    """What the leader does next; None where all is as it should be."""
+    """Return the leader's next step, or None if the configuration matches the roles."""
     configuration = standing.configuration
     if not roles:
         return None
@@ -76,7 +77,7 @@ def next_step(roles: Roles, standing: Standing, following: Mapping[int, Followin
 
 
 def _steps(roles: Roles, standing: Standing, following: Mapping[int, Following]) -> Iterator[Step]:
-    """All that is left to do, most urgent first."""
+    """Yield all remaining steps, most urgent first."""
     voters, learners = standing.configuration.voters, standing.configuration.learners
     answering = {node for node, seen in following.items() if seen.active} | {standing.node}
     leaving = [node for node in voters if roles.get(node) is not MemberRole.VOTER]
@@ -90,7 +91,7 @@ def _steps(roles: Roles, standing: Standing, following: Mapping[int, Following])
         if node not in roles:
             yield _change(ConfChangeOp.REMOVE, node)
         elif node in agents:
-            # It has to hear that it is to be an agent. When it has, it answers no more.
+            # The node must first learn from the log that it is an agent. It then stops answering.
             busy = Waiting("a new agent still holds the log")
             yield busy if node in answering else _change(ConfChangeOp.REMOVE, node)
         elif roles[node] is MemberRole.VOTER:
@@ -103,15 +104,15 @@ def _steps(roles: Roles, standing: Standing, following: Mapping[int, Following])
 
 
 def why_undecided(voters: Collection[int], answering: Collection[int]) -> str:
-    """Why these voters could decide nothing, with those that answer now; '' where they could."""
-    silent = [voter for voter in voters if voter not in answering]
-    if len(voters) - len(silent) > len(voters) // 2:
+    """Return why the reachable nodes among `voters` are not a quorum, or '' if they are."""
+    unreachable = [voter for voter in voters if voter not in answering]
+    if len(voters) - len(unreachable) > len(voters) // 2:
         return ""
-    return f"{len(silent)} of the {len(voters)} voters that are left do not answer"
+    return f"{len(unreachable)} of the {len(voters)} voters that are left do not answer"
 
 
 def _vote_for(node: int, commit: int, seen: Following | None) -> Step:
-    if seen is None or not seen.active or not seen.matched:  # who was just added counts as active
+    if seen is None or not seen.active or not seen.matched:  # A newly added node counts as active.
         return Waiting("a new voter has not answered yet")
     if seen.matched + CAUGHT_UP_ENTRIES < commit:
         return Waiting(f"a new voter has {seen.matched} of {commit} entries")
@@ -121,14 +122,15 @@ def _vote_for(node: int, commit: int, seen: Following | None) -> Step:
 def _take_vote(
     node: int, roles: Roles, voters: Collection[int], answering: Collection[int]
 ) -> Step:
-    # Also of a silent one: a new leader has heard nobody yet, and must not take them for dead.
+    # Checked for unreachable voters too: a new leader has not heard from any voter yet, and must
+    # not treat them all as failed.
     if reason := why_undecided([voter for voter in voters if voter != node], answering):
         return Waiting(reason)
     return _change(ConfChangeOp.ADD_LEARNER if node in roles else ConfChangeOp.REMOVE, node)
 
 
-def _hand_over(heirs: list[int], following: Mapping[int, Following]) -> Step:
-    known = {node: following[node] for node in heirs if node in following}
+def _hand_over(successors: list[int], following: Mapping[int, Following]) -> Step:
+    known = {node: following[node] for node in successors if node in following}
     ready = [node for node, seen in known.items() if seen.active]
     if not ready:
         return Waiting("no other voter can lead")

@@ -1,8 +1,8 @@
-"""The driver of the moves in which a node takes part, as the source or the target of a VM.
+"""The control loop for the migrations in which this node is the source or the target.
 
-For each operation that names the node there is a participant, which plans one step, takes it, and
-looks again. Before a step it asks the cluster for everything that was decided so far. A step that
-was planned on an old state could remove a guest that has just arrived.
+Each such migration gets a participant, which plans one step, executes it, and plans again. Before
+each step the participant catches up with all committed commands, because a step planned on stale
+state could remove a guest that has just arrived.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ _log = structlog.get_logger(__name__)
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
 TOLD_FAILURES = 3
-"""After so many failures in a row an operation says why it does not go on."""
+"""After this many consecutive failures, the error is shown in the operation's message."""
 PREPARE_FAILURES = 8
-"""After so many failures in a row the target fails a migration that it cannot prepare for."""
+"""After this many consecutive failures to prepare, the target fails the migration."""
 PLACE_SECONDS = 1.0
-"""So long a guest waits for a place before its operation is looked at again."""
+"""How long a migration waits for a concurrency slot before its record is checked again."""
 _PASSING = {Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED}
 
 
 class MigrationLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(
         self, ports: MigrationPorts, *, on_failure: Callable[[BaseException], None]
@@ -51,28 +51,31 @@ class MigrationLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin; the backend must be open."""
+        """Start the loop. The backend must be open."""
         self._task = spawn(self._follow(), name="migrations", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop between steps; whoever comes after goes on."""
+        """Stop between steps. The daemon's next start continues."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
-        await asyncio.gather(*(one.close() for one in self._taking_part.values()))
+        await asyncio.gather(*(participant.close() for participant in self._taking_part.values()))
 
     def changed(self, uuid: str) -> None:
-        """Something has happened to a guest: it may have arrived."""
-        for one in self._taking_part.values():
-            one.changed(uuid)
+        """Handle a hypervisor event for a guest, which may have arrived."""
+        for participant in self._taking_part.values():
+            participant.changed(uuid)
 
-    async def admit(self, one: OperationRecord) -> bytes:
-        """Let the guest of an operation come here. :raises BlixardError: why it cannot."""
-        found = self._taking_part.get(one.id)
+    async def admit(self, operation: OperationRecord) -> bytes:
+        """Admit the source of a migration, and return the encoded offer.
+
+        :raises BlixardError: if this node is not ready for the guest.
+        """
+        found = self._taking_part.get(operation.id)
         if found is None:
-            why = f"node {one.target} has not heard of operation {one.id} yet"
+            why = f"node {operation.target} has not heard of operation {operation.id} yet"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=0.5)
-        return await found.arrival.admit(one)
+        return await found.arrival.admit(operation)
 
     async def _follow(self) -> None:
         table: HashTrieMap[str, OperationRecord] | None = None
@@ -81,33 +84,35 @@ class MigrationLoop:
             if table is not state.operations:
                 table = state.operations
                 new = [
-                    one for one in table.values() if self._takes_part(one, state.vms.get(one.vm))
+                    operation
+                    for operation in table.values()
+                    if self._takes_part(operation, state.vms.get(operation.vm))
                 ]
-                for one in sorted(new, key=lambda one: one.id):
-                    self._taking_part[one.id] = _Participant(
-                        one.id, self._ports, self._places, on_failure=self._on_failure
+                for operation in sorted(new, key=lambda operation: operation.id):
+                    self._taking_part[operation.id] = _Participant(
+                        operation.id, self._ports, self._places, on_failure=self._on_failure
                     )
             for participant in tuple(self._taking_part.values()):
-                participant.look()  # an order for a VM can end its move
-            for key in [key for key, one in self._taking_part.items() if one.done]:
+                participant.look()  # A change to a VM can cancel its migration.
+            for key in [key for key, candidate in self._taking_part.items() if candidate.done]:
                 await self._taking_part.pop(key).close()
 
     def _minded(self) -> tuple[object, ...]:
         state = self._ports.vms.state()
         return (state,) if self._taking_part else (state.operations,)
 
-    def _takes_part(self, one: OperationRecord, vm: VmRecord | None) -> bool:
-        """Whether this node has something to do for an operation that nobody does yet."""
+    def _takes_part(self, operation: OperationRecord, vm: VmRecord | None) -> bool:
+        """Return whether this node has work for an operation that has no participant yet."""
         node = self._ports.vms.node
-        if one.plan is not UNSET:  # the leader's, which begins a move for each VM
+        if operation.plan is not UNSET:  # A batch operation, which the leader drives.
             return False
-        if one.id in self._taking_part or node not in {one.source, one.target}:
+        if operation.id in self._taking_part or node not in {operation.source, operation.target}:
             return False
-        return not one.ended or next_step(one, vm, node) is not Step.NOTHING
+        return not operation.ended or next_step(operation, vm, node) is not Step.NOTHING
 
 
 class _Participant:
-    """Does this node's part in one operation, until that has nothing left to do here: `done`."""
+    """Performs this node's part in one migration, until `done`."""
 
     def __init__(
         self,
@@ -131,20 +136,20 @@ class _Participant:
 
     @property
     def done(self) -> bool:
-        """Whether there is nothing left to do."""
+        """Whether this node has nothing left to do for the migration."""
         return self._task.done()
 
     def look(self) -> None:
-        """Look again, if the operation or its VM has changed."""
+        """Wake the participant if the operation or its VM has changed."""
         now = self._now()
         if any(a is not b for a, b in zip(now, self._seen, strict=True)):
             self._seen = now
             self._bell.set()
 
     def changed(self, uuid: str) -> None:
-        """Look again, if it is this guest."""
-        one, _ = self._now()
-        if one is not None and one.vm == uuid:
+        """Wake the participant if the event is for its guest."""
+        operation, _ = self._now()
+        if operation is not None and operation.vm == uuid:
             self._bell.set()
 
     async def close(self) -> None:
@@ -157,10 +162,10 @@ class _Participant:
         self._leave_place()
 
     async def _warm_up(self) -> None:
-        """Let the tunnel's process start while the target still makes ready."""
-        one, _ = self._now()
-        if one is not None and one.state is OperationState.PREPARING:
-            with suppress(BlixardError):  # who opens the tunnel says why there can be none
+        """Start the tunnel process while the target is still preparing."""
+        operation, _ = self._now()
+        if operation is not None and operation.state is OperationState.PREPARING:
+            with suppress(BlixardError):  # Opening the tunnel reports the error later.
                 await self._ports.tunnels.make_ready()
 
     async def _run(self) -> None:
@@ -171,7 +176,7 @@ class _Participant:
                     await self._bell.wait()
             except TimeoutError:
                 pass
-            self._bell.clear()  # before the look, so that no ring is lost
+            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
                 if await self._look():
                     self._leave_place()
@@ -186,120 +191,127 @@ class _Participant:
                 await self._say(error)
 
     async def _say(self, error: BlixardError) -> None:
-        """Have the operation say what holds it up here, where it is this node's turn alone: two
-        that told in turn would wake each other.
+        """Show a repeated error in the operation's message, if this node is the one that must act.
+
+        If both nodes reported their errors, each report would wake the other node.
         """
-        one, _ = self._now()
-        if one is None or one.ended or self._failures < TOLD_FAILURES:
+        operation, _ = self._now()
+        if operation is None or operation.ended or self._failures < TOLD_FAILURES:
             return
-        at_target = one.state in {OperationState.PREPARING, OperationState.COMPLETING}
-        node = one.target if at_target else one.source
+        at_target = operation.state in {OperationState.PREPARING, OperationState.COMPLETING}
+        node = operation.target if at_target else operation.source
         why = f"{node} tries again: {error.message}"
-        if node == self._ports.vms.node and one.message != why:
+        if node == self._ports.vms.node and operation.message != why:
             with suppress(BlixardError):
-                await advance(self._ports, one, one.state, why)
+                await advance(self._ports, operation, operation.state, why)
 
     async def _look(self) -> bool:
-        """Take steps until there is none to take now; whether there will never be one again."""
+        """Execute all steps that are possible now. Return whether this node's part is finished."""
         while True:
-            one, vm = self._now()
-            if one is None:
+            operation, vm = self._now()
+            if operation is None:
                 return True
-            if one.overdue is not UNSET:
-                self._leave_place()  # it may wait for long, and must not block other migrations
-            if next_step(one, vm, self._ports.vms.node) is Step.NOTHING:
-                return one.ended
-            # Its worker, or another of its operations, may still be at something old.
-            async with self._ports.vms.hands.on(one.vm):
+            if operation.overdue is not UNSET:
+                self._leave_place()  # The wait may be long, and must not block other migrations.
+            if next_step(operation, vm, self._ports.vms.node) is Step.NOTHING:
+                return operation.ended
+            # The VM's worker, or another of its operations, may still be executing an older step.
+            async with self._ports.vms.hands.on(operation.vm):
                 if await self._step() is Step.WATCH:
                     return False
 
     async def _step(self) -> Step:
         """Plan a step on the newest state, and take it."""
         await self._ports.vms.read_index()
-        one, vm = self._now()
-        if one is None:
+        operation, vm = self._now()
+        if operation is None:
             return Step.NOTHING
-        step = next_step(one, vm, self._ports.vms.node)
+        step = next_step(operation, vm, self._ports.vms.node)
         if step is Step.RECEIVE and self.arrival.withdraw():
-            return Step.NOTHING  # the guest may have come in on that since the state was read
+            return Step.NOTHING  # The guest may have arrived since the state was read.
         if step is not Step.NOTHING:
-            say = _log.debug if step is Step.WATCH else _log.info
-            say("operation step", operation=one.id, vm=one.name, step=step.value)
-            await self._take(step, one, vm)
+            log = _log.debug if step is Step.WATCH else _log.info
+            log("operation step", operation=operation.id, vm=operation.name, step=step.value)
+            await self._take(step, operation, vm)
         return step
 
-    async def _take(self, step: Step, one: OperationRecord, vm: VmRecord | None) -> None:
+    async def _take(self, step: Step, operation: OperationRecord, vm: VmRecord | None) -> None:
         if step is Step.TIDY:
-            await self._tidy(one, vm)
+            await self._tidy(operation, vm)
             return
         if vm is None:
-            raise BlixardError(Code.INTERNAL, f"operation {one.id} has no VM")
+            raise BlixardError(Code.INTERNAL, f"operation {operation.id} has no VM")
         if step is Step.RECEIVE:
-            await self._receive(one, vm)
+            await self._receive(operation, vm)
         elif step is Step.WATCH:
-            await self.arrival.watch(one)
+            await self.arrival.watch(operation)
         elif step is Step.GO_ON:
-            await self.arrival.go_on(one, vm)
+            await self.arrival.go_on(operation, vm)
         elif step is Step.GIVE_UP:
-            await advance(self._ports, one, end_state(one, vm), why_stay(one, vm))
+            await advance(self._ports, operation, end_state(operation, vm), why_stay(operation, vm))
         elif step is Step.SEND:
             await Departure(
-                self._ports, one, vm, changed=self._bell, on_failure=self._on_failure
+                self._ports, operation, vm, changed=self._bell, on_failure=self._on_failure
             ).run()
 
-    async def _receive(self, one: OperationRecord, vm: VmRecord) -> None:
+    async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
         if not self._has_place:
-            waits = f"waits for its turn on {one.target}"
-            if self._places.locked() and one.message != waits:
-                await advance(self._ports, one, one.state, waits)
-            with suppress(TimeoutError):  # not for ever: it may be cancelled
+            waits = f"waits for its turn on {operation.target}"
+            if self._places.locked() and operation.message != waits:
+                await advance(self._ports, operation, operation.state, waits)
+            with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
                 async with asyncio.timeout(PLACE_SECONDS):
                     await self._places.acquire()
                     self._has_place = True
-            return  # the state may have moved meanwhile
-        if self._is_crowded(one):
+            return  # The state may have changed meanwhile.
+        if self._is_crowded(operation):
             waits = f"waits: {self._ports.cluster_at_once} VMs are on their way in the cluster"
-            if one.message != waits:
-                await advance(self._ports, one, one.state, waits)
-            await self._until_less_crowded(one)
+            if operation.message != waits:
+                await advance(self._ports, operation, operation.state, waits)
+            await self._until_less_crowded(operation)
             return
         try:
-            await self.arrival.receive(one, vm)
+            await self.arrival.receive(operation, vm)
         except BlixardError as error:
             if error.code in _PASSING and self._failures + 1 < PREPARE_FAILURES:
                 raise
-            await advance(self._ports, one, OperationState.FAILED, error.message)
+            await advance(self._ports, operation, OperationState.FAILED, error.message)
 
-    def _is_crowded(self, one: OperationRecord) -> bool:
-        """Whether it is not its turn yet among all moves of the cluster, the oldest first."""
+    def _is_crowded(self, operation: OperationRecord) -> bool:
+        """Return whether the cluster-wide limit makes the migration wait. The oldest go first."""
         most = self._ports.cluster_at_once
         known = self._ports.vms.state().operations_sorted()
-        under_way = [o for o in known if not o.ended and o.plan is UNSET and not o.overdue]
-        return bool(most) and one.id in {queued.id for queued in under_way[most:]}
+        under_way = [
+            other
+            for other in known
+            if not other.ended and other.plan is UNSET and not other.overdue
+        ]
+        return bool(most) and operation.id in {queued.id for queued in under_way[most:]}
 
-    async def _until_less_crowded(self, one: OperationRecord) -> None:
-        with suppress(TimeoutError):  # not for ever: this one may be cancelled
+    async def _until_less_crowded(self, operation: OperationRecord) -> None:
+        with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
             async with asyncio.timeout(PLACE_SECONDS):
                 async for _ in self._ports.vms.watch():
-                    if not self._is_crowded(one):
+                    if not self._is_crowded(operation):
                         return
 
-    async def _tidy(self, one: OperationRecord, vm: VmRecord | None) -> None:
-        """Remove what is left of a VM that is not this node's, or is to start from a copy here."""
+    async def _tidy(self, operation: OperationRecord, vm: VmRecord | None) -> None:
+        """Remove the local files of a VM that belongs to another node or is failing over to this
+        one.
+        """
         vms, permits = self._ports.vms, self._ports.permits
-        permits.dismiss(one.vm, one.id)
+        permits.dismiss(operation.vm, operation.id)
         await self.arrival.close()
-        clear_way(one)
-        anew = vm is not None and vm.node == vms.node and vm.recovering
-        if vm is None or vm.node != vms.node or anew:
-            permits.withdraw(one.vm)
-            await vms.backend.undefine(one.vm, str(vms.files(one.vm).directory))
+        clear_way(operation)
+        failing_over = vm is not None and vm.node == vms.node and vm.recovering
+        if vm is None or vm.node != vms.node or failing_over:
+            permits.withdraw(operation.vm)
+            await vms.backend.undefine(operation.vm, str(vms.files(operation.vm).directory))
             known = {volume.uuid: volume.node for volume in vms.state().volumes.values()}
-            for uuid in one.volumes if isinstance(one.volumes, tuple) else ():
-                if known.get(uuid) != vms.node or anew:
+            for uuid in operation.volumes if isinstance(operation.volumes, tuple) else ():
+                if known.get(uuid) != vms.node or failing_over:
                     await vms.volumes.discard(uuid)
-        await vms.propose(TidyOperation(id=one.id, node=vms.node))
+        await vms.propose(TidyOperation(id=operation.id, node=vms.node))
         self._leave_place()
 
     def _leave_place(self) -> None:
@@ -309,5 +321,5 @@ class _Participant:
 
     def _now(self) -> tuple[OperationRecord | None, VmRecord | None]:
         state = self._ports.vms.state()
-        one = state.operations.get(self._name)
-        return one, None if one is None else state.vms.get(one.vm)
+        operation = state.operations.get(self._name)
+        return operation, None if operation is None else state.vms.get(operation.vm)

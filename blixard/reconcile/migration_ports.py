@@ -1,4 +1,4 @@
-"""What the loop for moves is handed by the daemon, and what two daemons tell each other."""
+"""The dependencies of the migration loop, and the offer that the target sends to the source."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from blixard.vm.tunnels import Tunnels
 
 
 class Permits(Protocol):
-    """The files by which the host's hypervisor knows what it may run.
+    """The files that tell the host's hypervisor which VMs it may run.
 
-    A permit is for a VM of this node, a ticket for one that an operation brings here.
+    A run permit (`grant`) is for a VM of this node. A ticket (`admit`) is for an incoming VM.
     """
 
     def grant(self, uuid: str, epoch: int) -> None: ...
@@ -28,18 +28,20 @@ class Permits(Protocol):
 
 
 class Ask(Protocol):
-    """Has another node answer a request, as this one."""
+    """Sends a request to another node, authenticated as this node, and returns the reply."""
 
     async def __call__(self, node: str, request: Value) -> Value: ...
 
 
 @dataclass(frozen=True, kw_only=True)
 class MigrationPorts:
-    """`vms` is what the node's VMs are worked on with, `guests` moves them.
+    """The dependencies of the migration loop.
 
-    `at_once`: so many VMs may come here at a time. `cluster_at_once`: so many may be on their way
-    between any nodes for one to come here; 0: any number. `mib_per_second` 0: there is no limit. A
-    guest that is shut down for its move has `stop_timeout_seconds` for that.
+    `vms` holds the VM loop's dependencies, and `guests` is the hypervisor's migration interface.
+    `at_once` limits concurrent incoming migrations. `cluster_at_once` makes an incoming migration
+    wait while that many older ones are active in the cluster. `mib_per_second` limits the
+    bandwidth. For these two, 0 means unlimited. `stop_timeout_seconds` is how long a guest may take
+    to shut down for a migration with restart.
     """
 
     vms: Ports
@@ -54,7 +56,7 @@ class MigrationPorts:
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
-    """What the target tells the source: where everything is there, and the way."""
+    """The target's reply to the source: the paths and networks on the target, and the tunnel."""
 
     berth: Berth
     sockets: Sockets
@@ -66,12 +68,15 @@ _decoder = msgspec.msgpack.Decoder(Offer)
 
 
 def encode(offer: Offer) -> bytes:
-    """As it goes over the wire."""
+    """Encode an offer as msgpack."""
     return _encoder.encode(offer)
 
 
 def decode(data: bytes) -> Offer:
-    """:raises BlixardError: UNAVAILABLE for what makes no sense."""
+    """Decode an offer.
+
+    :raises BlixardError: UNAVAILABLE if the data is malformed.
+    """
     try:
         return _decoder.decode(data)
     except msgspec.MsgspecError as error:

@@ -1,7 +1,7 @@
-"""What a node has to do next for an operation that moves a VM. Pure.
+"""Plans a node's next step in a migration. Pure.
 
-Each step can be taken again: whoever comes after a crash looks at the newest state and plans anew.
-A step is never planned on a state that may be old: see `MigrationLoop`.
+Every step is idempotent, so after a crash the node plans again from the newest state. A step is
+never planned on possibly stale state: see `blixard.reconcile.migration_loop`.
 """
 
 from __future__ import annotations
@@ -18,68 +18,68 @@ _S = OperationState
 
 
 class Step(StrEnum):
-    """What a node does next."""
+    """A node's next action in a migration."""
 
     NOTHING = "nothing"
-    RECEIVE = "receive"  # the target makes ready
-    WATCH = "watch"  # the target looks whether the guest is there whole
-    SEND = "send"  # the source moves it, or finds out what became of that
-    GIVE_UP = "give_up"  # the source ends what has not begun
-    GO_ON = "go_on"  # the target lets the guest run
-    TIDY = "tidy"  # what is left of it here is removed
+    RECEIVE = "receive"  # The target prepares.
+    WATCH = "watch"  # The target checks whether the guest has fully arrived.
+    SEND = "send"  # The source sends the VM, or determines the result of an earlier attempt.
+    GIVE_UP = "give_up"  # The source ends a migration whose transfer has not begun.
+    GO_ON = "go_on"  # The target resumes the guest.
+    TIDY = "tidy"  # The node removes its leftover files.
 
 
-def next_step(one: OperationRecord, vm: VmRecord | None, node: str) -> Step:
-    """The next step of a node; `vm` is the one that the operation moves, if it is still there."""
-    if one.ended:
-        return Step.TIDY if node in one.leftovers else Step.NOTHING
-    if node == one.target:
-        return _arriving(one)
-    if node != one.source or one.state is _S.COMPLETING:
+def next_step(operation: OperationRecord, vm: VmRecord | None, node: str) -> Step:
+    """Return the node's next step. `vm` is the migrating VM, or None if it no longer exists."""
+    if operation.ended:
+        return Step.TIDY if node in operation.leftovers else Step.NOTHING
+    if node == operation.target:
+        return _arriving(operation)
+    if node != operation.source or operation.state is _S.COMPLETING:
         return Step.NOTHING
-    if one.state is _S.PREPARING:
-        return Step.GIVE_UP if vm is not None and why_stay(one, vm) else Step.NOTHING
+    if operation.state is _S.PREPARING:
+        return Step.GIVE_UP if vm is not None and why_stay(operation, vm) else Step.NOTHING
     return Step.SEND
 
 
-def _arriving(one: OperationRecord) -> Step:
-    if one.state is _S.PREPARING:
-        return Step.NOTHING if one.cancel is True or one.overdue else Step.RECEIVE
-    return Step.GO_ON if one.state is _S.COMPLETING else Step.WATCH
+def _arriving(operation: OperationRecord) -> Step:
+    if operation.state is _S.PREPARING:
+        return Step.NOTHING if operation.cancel is True or operation.overdue else Step.RECEIVE
+    return Step.GO_ON if operation.state is _S.COMPLETING else Step.WATCH
 
 
-def why_stay(one: OperationRecord, vm: VmRecord) -> str:
-    """Why a VM is to stay where it is after all, in words; '' where it is to go."""
-    return why_cancelled(one, vm) or one.overdue or ""
+def why_stay(operation: OperationRecord, vm: VmRecord) -> str:
+    """Return why the migration must be aborted, or '' if it should continue."""
+    return why_cancelled(operation, vm) or operation.overdue or ""
 
 
 def end_state(migration: OperationRecord, vm: VmRecord) -> OperationState:
-    """How a migration ends whose VM is to stay: a missed deadline is a failure."""
+    """Return the final state of an aborted migration. A missed deadline is a failure."""
     failed = migration.overdue is not UNSET and not why_cancelled(migration, vm)
     return _S.FAILED if failed else _S.CANCELLED
 
 
 def is_forced_off(vm: VmRecord) -> bool:
-    """Whether a forced stop or a forced deletion of the VM is pending."""
+    """Return whether a forced stop or a forced deletion of the VM is pending."""
     return vm.stop_force and (vm.deleting or (vm.power is Power.STOPPED and not vm.settled))
 
 
-def why_cancelled(one: OperationRecord, vm: VmRecord) -> str:
-    """The request of a user that cancels a migration, in words; '' if there is none."""
-    if one.cancel is not UNSET:
+def why_cancelled(operation: OperationRecord, vm: VmRecord) -> str:
+    """Return which user request cancels the migration, or '' if none does."""
+    if operation.cancel is not UNSET:
         return "cancelled by order"
     if vm.deleting:
         return f"VM {vm.name} is to be deleted"
-    if is_forced_off(vm) or (one.way is MigrationWay.LIVE and not vm.settled):
+    if is_forced_off(vm) or (operation.way is MigrationWay.LIVE and not vm.settled):
         order = vm.power.value if vm.action is UNSET else vm.action.value
         return f"VM {vm.name} got another order meanwhile: {order}"
     return ""
 
 
-def runs_there(one: OperationRecord, vm: VmRecord) -> bool:
-    """Whether the target switches the VM on, or lets it go on; later orders are its worker's."""
-    if vm.deleting or is_forced_off(vm) or one.way is MigrationWay.OFFLINE:
+def runs_there(operation: OperationRecord, vm: VmRecord) -> bool:
+    """Return whether the target starts or resumes the guest. Its worker handles later requests."""
+    if vm.deleting or is_forced_off(vm) or operation.way is MigrationWay.OFFLINE:
         return False
-    if one.way is MigrationWay.LIVE:
+    if operation.way is MigrationWay.LIVE:
         return vm.power is not Power.PAUSED
     return vm.power is Power.RUNNING

@@ -1,4 +1,4 @@
-"""What a node offers on network nat: its VMs' names, and the ports that lead to them. Pure."""
+"""Computes a node's DNS names and forwarded ports on the `nat` network. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ _ON = {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}
 
 
 class Offer(NamedTuple):
-    """`names` are by address. `closed` are forwards that cannot be: VM's UUID, forward, and why."""
+    """The names and port forwards for a node's VMs.
+
+    `names` maps addresses to VM names. `closed` lists the forwards that cannot be opened, as (VM
+    UUID, forward, reason).
+    """
 
     names: dict[str, str]
     routes: list[Route]
@@ -23,14 +27,16 @@ class Offer(NamedTuple):
 
 
 def is_on_nat(vm: VmRecord) -> bool:
-    """Whether it has an interface there."""
+    """Return whether the VM has an interface on the `nat` network."""
     return any(nic.network == NAT_NETWORK for nic in vm.spec.nics)
 
 
 def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Offer:
-    """For a node's VMs. A port is open while its guest is on, so nobody answers in its place.
+    """Return the names and forwards for a node's VMs.
 
-    :param subnet: the node's; '' where it has not told it yet.
+    A port is open only while its guest is on, so that nothing accepts connections in its place.
+
+    :param subnet: the node's subnet; '' if the node has not reported it yet.
     """
     found = Offer({}, [], [])
     for vm in vms:
@@ -39,19 +45,19 @@ def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Off
             here = bool(address and subnet and is_guests(subnet, address))
             if here:
                 found.names[address] = vm.name
-            for one in nic.forwards or () if vm.report.state in _ON else ():
-                if not (one.is_local or beyond_loopback):
+            for forward in nic.forwards or () if vm.report.state in _ON else ():
+                if not (forward.is_local or beyond_loopback):
                     why = f"vm.forward_beyond_loopback is false on node {vm.node}"
-                    found.closed.append((vm.uuid, one, why))
+                    found.closed.append((vm.uuid, forward, why))
                 elif not here:
-                    found.closed.append((vm.uuid, one, "its interface has no address yet"))
+                    found.closed.append((vm.uuid, forward, "its interface has no address yet"))
                 else:
-                    found.routes.append(Route(vm.uuid, one, address))
+                    found.routes.append(Route(vm.uuid, forward, address))
     return found
 
 
 def remarks(closed: Iterable[tuple[str, Forward, str]]) -> dict[str, str]:
-    """What the status of each VM says of its ports that are not open, by UUID."""
+    """Return the status message about each VM's closed ports, by UUID."""
     found: dict[str, list[str]] = {}
     for uuid, forward, why in closed:
         found.setdefault(uuid, []).append(f"{forward.listener} is not forwarded: {why}")

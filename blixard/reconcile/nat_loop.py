@@ -1,7 +1,7 @@
-"""The driver of a node's names and forwarded ports on nat: woken by changes of the state.
+"""The control loop for a node's DNS names and forwarded ports on the `nat` network.
 
-All of it follows from the state, and none is kept elsewhere: so it goes where a VM goes, and is
-back after any restart.
+Both are derived only from the replicated state, so they follow a VM to another node and come back
+after any restart.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from blixard.vm.forwarding import Forwarding, Route
 _log = structlog.get_logger(__name__)
 
 REST_SECONDS = 0.05
-"""Between two rounds, so that a burst of changes is one round."""
+"""The pause between two rounds, so that a burst of changes causes one round."""
 RETRY_SECONDS = 5.0
-"""Nobody says that a port has become free, or that libvirtd is back."""
+"""The retry interval. No event announces that a port is free or that libvirtd is back."""
 
 
 class NatLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself.
+    """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    :param ring: told the UUID of a VM whose remark has changed.
+    :param ring: called with the UUID of a VM whose status remark has changed.
     """
 
     def __init__(
@@ -54,19 +54,21 @@ class NatLoop:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin; the backend must be open."""
+        """Start the loop. The backend must be open."""
         for work in (self._follow(), self._keep_ports(), self._keep_names()):
             self._tasks.append(spawn(work, name="nat", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Close the ports. The names stay: guests go on without the daemon."""
+        """Close the forwarded ports. The names stay, because guests keep running without the
+        daemon.
+        """
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._forwarding.close()
 
     async def _follow(self) -> None:
-        """Ring where something has happened to a VM on nat."""
+        """Wake both tasks when the subnet or a VM on the `nat` network changes."""
         on_nat = Residents(self._ports.node, is_on_nat)
         async for _ in self._ports.watch():
             state = self._ports.state()
@@ -94,9 +96,9 @@ class NatLoop:
                 self._ring(uuid)
 
     async def _keep_names(self) -> None:
-        """Also after a mere report: the network may have been made for that guest just now.
+        """Update the names, even after a mere report: the network may have just been created.
 
-        Apart from the ports, which do not wait for a libvirtd that hangs.
+        This is a separate task, so that port forwarding does not wait for a hung libvirtd.
         """
         failed = False
         while True:

@@ -1,7 +1,7 @@
-"""What a node does about VMs that were recovered elsewhere while it was away.
+"""Cleans up on a node whose VMs failed over to other nodes while it was unreachable.
 
-It ends a guest that still runs under the old permit, reports that as a split brain, sets the disks
-aside, and says so. They are removed when a person orders it, and never otherwise.
+The loop stops a guest that still runs under the old run permit and reports the split brain. It then
+sets the disks aside and reports them. Old disks are removed only at an operator's request.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ _log = structlog.get_logger(__name__)
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
 REPORT_SECONDS = 1.0
-"""How long a guest that runs twice is left running for the sake of its report."""
+"""How long a split-brain guest is left running so that it can be reported first."""
 
 
 class OldDiskLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(
         self, ports: Ports, layout: Layout, *, on_failure: Callable[[BaseException], None]
@@ -47,11 +47,11 @@ class OldDiskLoop:
         self._found_running: set[str] = set()
 
     def start(self) -> None:
-        """Begin; the backend must be open."""
+        """Start the loop. The backend must be open."""
         self._follower = spawn(self._follow(), name="old disks", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop between steps; whoever comes after goes on."""
+        """Stop between steps. The daemon's next start continues."""
         tasks = [*filter(None, [self._follower]), *self._working.values()]
         for task in tasks:
             task.cancel()
@@ -66,59 +66,70 @@ class OldDiskLoop:
                     self._working[key] = spawn(work, name=key, on_failure=self._on_failure)
 
     def _due(self, key: str) -> OldDiskRecord | None:
-        """The old disk, if this node has something to do about it."""
-        one = self._ports.state().old_disks.get(key)
-        if one is None or one.node != self._ports.node:
+        """Return the old disk's record if this node must set it aside or remove it."""
+        old_disk = self._ports.state().old_disks.get(key)
+        if old_disk is None or old_disk.node != self._ports.node:
             return None
-        return one if one.awaited or one.deleting else None
+        return old_disk if old_disk.awaited or old_disk.deleting else None
 
     async def _see_to(self, key: str) -> None:
         failures = 0
         try:
-            while (one := self._due(key)) is not None:
+            while (old_disk := self._due(key)) is not None:
                 try:
-                    await (self._set_aside(one) if one.awaited else self._remove(one))
+                    await (
+                        self._set_aside(old_disk) if old_disk.awaited else self._remove(old_disk)
+                    )
                 except BlixardError as error:
-                    _log.warning("old disks have to wait", vm=one.name, error=str(error))
+                    _log.warning("old disks have to wait", vm=old_disk.name, error=str(error))
                     await asyncio.sleep(RETRY_SECONDS[min(failures, len(RETRY_SECONDS) - 1)])
                     failures += 1
         finally:
             del self._working[key]
             self._found_running.discard(key)
 
-    async def _set_aside(self, one: OldDiskRecord) -> None:
-        """On the newest state alone: the VM may have come back since one that is older."""
+    async def _set_aside(self, old_disk: OldDiskRecord) -> None:
+        """Stop the guest and set its disks aside.
+
+        Only the newest state is used, because the VM may have returned to this node meanwhile.
+        """
         ports = self._ports
         await ports.read_index()
-        if not self._is_awaited(one):
+        if not self._is_awaited(old_disk):
             return
-        await self._end_guest(one)  # at once: a move that was under way may keep the lock long
-        async with ports.hands.on(one.vm):
-            await self._end_guest(one)
-            work = partial(old_disks.set_aside, self._layout, one.id, one.vm, one.volumes)
+        await self._end_guest(old_disk)  # Before locking: a migration may hold the lock for long.
+        async with ports.hands.on(old_disk.vm):
+            await self._end_guest(old_disk)
+            work = partial(
+                old_disks.set_aside, self._layout, old_disk.id, old_disk.vm, old_disk.volumes
+            )
             kept = await in_thread(work)
-            await ports.backend.undefine(one.vm, str(ports.files(one.vm).directory))
-        await self._report_split_brain(one.id)
-        _log.info("old disks are set aside", vm=one.name, id=one.id, paths=kept.paths)
-        await ports.propose(ReportOldDisk(id=one.id, paths=kept.paths, size_bytes=kept.size_bytes))
+            await ports.backend.undefine(old_disk.vm, str(ports.files(old_disk.vm).directory))
+        await self._report_split_brain(old_disk.id)
+        _log.info("old disks are set aside", vm=old_disk.name, id=old_disk.id, paths=kept.paths)
+        await ports.propose(
+            ReportOldDisk(id=old_disk.id, paths=kept.paths, size_bytes=kept.size_bytes)
+        )
 
-    def _is_awaited(self, one: OldDiskRecord) -> bool:
-        now = self._due(one.id)
+    def _is_awaited(self, old_disk: OldDiskRecord) -> bool:
+        now = self._due(old_disk.id)
         return now is not None and now.awaited
 
-    async def _end_guest(self, one: OldDiskRecord) -> None:
-        self._ports.permits.withdraw(one.vm)
-        seen = await self._ports.backend.observe(one.vm)
+    async def _end_guest(self, old_disk: OldDiskRecord) -> None:
+        self._ports.permits.withdraw(old_disk.vm)
+        seen = await self._ports.backend.observe(old_disk.vm)
         if seen is not None and not is_off(seen):
-            _log.error("a VM that was recovered elsewhere still ran here: it is ended", vm=one.name)
+            _log.error(
+                "a VM that was recovered elsewhere still ran here: it is ended", vm=old_disk.name
+            )
             if seen.state is DomainState.RUNNING:  # a paused guest has not diverged
-                self._found_running.add(one.id)
+                self._found_running.add(old_disk.id)
                 # First, because the running guest is the only evidence that outlasts a crash of
                 # this daemon. If the report fails here, it is repeated once the guest is off.
                 with suppress(TimeoutError, BlixardError):
                     async with asyncio.timeout(REPORT_SECONDS):
-                        await self._report_split_brain(one.id)
-            await self._ports.backend.destroy(one.vm)
+                        await self._report_split_brain(old_disk.id)
+            await self._ports.backend.destroy(old_disk.vm)
 
     async def _report_split_brain(self, key: str) -> None:
         """Report a guest that was found running, unless the state has that already."""
@@ -128,6 +139,6 @@ class OldDiskLoop:
         if key in self._found_running and unreported and state.level >= INTEGRITY_LEVEL:
             await self._ports.propose(ReportSplitBrain(id=key))
 
-    async def _remove(self, one: OldDiskRecord) -> None:
-        await in_thread(partial(old_disks.remove, self._layout, one.id))
-        await self._ports.propose(ReportOldDisk(id=one.id))
+    async def _remove(self, old_disk: OldDiskRecord) -> None:
+        await in_thread(partial(old_disks.remove, self._layout, old_disk.id))
+        await self._ports.propose(ReportOldDisk(id=old_disk.id))

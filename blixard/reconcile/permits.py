@@ -1,4 +1,4 @@
-"""A node starts only what it has the permit for: its VMs, as the newest state has them."""
+"""Keeps a node's run permit files in line with the state. A node starts only VMs it owns."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from blixard.reconcile.ports import Ports
 from blixard.vm.permit_files import PermitFiles
 
 UNDER_PERMIT = {Step.START, Step.RESUME, Step.REVERT}
-"""The steps after which a guest runs that did not before."""
+"""The steps that make a guest run, and therefore require the run permit."""
 
 
 def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]) -> None:
-    """Write the permits of a node's VMs, by UUID, and remove all others.
+    """Write the run permits for a node's `vms`, keyed by UUID, and remove all other permits.
 
-    The permit of a VM that moves is its operation's to write and to remove.
+    The permit of a migrating VM is written and removed by its migration instead.
 
-    :param changed: those of them that have changed since this last succeeded.
-    :raises BlixardError: UNAVAILABLE where that is impossible now.
+    :param changed: the VMs that have changed since the last successful call.
+    :raises BlixardError: UNAVAILABLE if the files cannot be updated now.
     """
     epochs = files.epochs
     if epochs.keys() != vms.keys():
@@ -36,10 +36,10 @@ def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRe
 
 
 def require_permit(ports: Ports, uuid: str) -> None:
-    """Right before a guest is let run.
+    """Check that this node owns the VM and write its permit. Call right before running a guest.
 
-    :raises BlixardError: CONFLICT where the VM is not this node's to start any more, UNAVAILABLE
-        where its permit cannot be written.
+    :raises BlixardError: CONFLICT if this node may no longer start the VM, and UNAVAILABLE if the
+        permit cannot be written.
     """
     vm = ports.state().vms.get(uuid)
     if vm is None or vm.node != ports.node or vm.moving is not UNSET:

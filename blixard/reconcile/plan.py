@@ -1,7 +1,7 @@
-"""plan(record, seen): the next step that brings one VM to its order. Pure.
+"""`plan(record, seen)`: the next step that brings one VM to its desired state. Pure.
 
-One step at a time: whoever acts looks again afterwards, so that a step interrupted at any
-point, by a crash or by somebody else, is simply planned anew.
+The worker executes one step and then observes again. A step that is interrupted at any point, by a
+crash or from outside, is therefore simply planned again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from blixard.reconcile.truth import told
 from blixard.vm.backend import DomainState, Observation
 
 ACPI_REPEAT_SECONDS = 5.0
-"""A guest that still boots misses the power button, so it is pressed again."""
+"""The interval between presses of the power button, which a booting guest can miss."""
 
 
 class Step(StrEnum):
@@ -51,10 +51,10 @@ class Step(StrEnum):
 
 
 class Stopping(Value, frozen=True):
-    """A graceful stop under way; times in seconds on one monotonic clock.
+    """A graceful stop in progress. Times are seconds on a monotonic clock.
 
-    `order` identifies what it belongs to, so that a newer order starts its own timeout.
-    `pressed` is when the power button was last pressed, `until` when the timeout ends.
+    `order` identifies the request behind the stop, so that a newer request gets its own timeout.
+    `pressed` is when the power button was last pressed, and `until` is when the timeout ends.
     """
 
     order: tuple[int, bool]
@@ -63,7 +63,7 @@ class Stopping(Value, frozen=True):
 
 
 class Plan(Value, frozen=True):
-    """The step, and for WAIT and SHUTDOWN when to look again (seconds from now)."""
+    """The next step and, for WAIT and SHUTDOWN, the seconds until the next observation."""
 
     step: Step
     wake_seconds: float | None = None
@@ -73,11 +73,11 @@ _OFF = {DomainState.STOPPED, DomainState.FAILED}
 
 
 def plan(record: VmRecord, seen: Observation | None, stopping: Stopping | None, now: float) -> Plan:
-    """The next step for one VM of this node.
+    """Return the next step for one VM of this node.
 
-    :param seen: the domain as just observed, None where there is none.
-    :param stopping: the graceful stop under way, if any.
-    :param now: seconds on the clock of `stopping`.
+    :param seen: the domain's observed state, or None if there is no domain.
+    :param stopping: the graceful stop in progress, if any.
+    :param now: the current time on the clock of `stopping`.
     """
     if record.recovering:
         return Plan(step=Step.RECOVER)
@@ -100,7 +100,7 @@ def plan(record: VmRecord, seen: Observation | None, stopping: Stopping | None, 
         return Plan(step=Step.DEFINE)
     if planned.step in {Step.NOTHING, Step.START} and _rename_due(record, seen):
         return Plan(step=Step.RENAME)
-    # Before a start, so that the guest boots with it; not in the way of a stop.
+    # Grow before a start, so that the guest boots with the new size, but never delay a stop.
     if planned.step in {Step.NOTHING, Step.START} and disk_too_small(record, seen):
         return Plan(step=Step.GROW_DISK)
     if planned.step is Step.NOTHING and update_due(record, seen):
@@ -111,17 +111,19 @@ def plan(record: VmRecord, seen: Observation | None, stopping: Stopping | None, 
 
 
 def _is_ending(record: VmRecord, planned: Plan) -> bool:
-    """Whether a guest is being switched off. No definition comes before that: one whose QEMU hangs
-    cannot be defined anew until it is off.
+    """Return whether the guest is being stopped.
+
+    Stopping takes priority over redefining, because a domain whose QEMU hangs cannot be redefined
+    until it is off.
     """
     waiting = planned.step is Step.WAIT and record.power is Power.STOPPED
     return waiting or planned.step in {Step.SHUTDOWN, Step.DESTROY}
 
 
 def _rename_due(record: VmRecord, seen: Observation) -> bool:
-    """Whether the domain is to get its VM's name now.
+    """Return whether the domain should be renamed to its VM's name now.
 
-    One that cannot be renamed as things are starts under the name that it has.
+    A domain that cannot be renamed starts under its current name.
     """
     if seen.name == record.name:
         return False
@@ -129,25 +131,25 @@ def _rename_due(record: VmRecord, seen: Observation) -> bool:
 
 
 def can_rename(record: VmRecord, seen: Observation) -> bool:
-    """Whether libvirt allows another name for the domain now."""
+    """Return whether libvirt allows renaming the domain now."""
     return is_off(seen) and not seen.keeps_name and not record.kept_snapshots
 
 
 def disk_too_small(record: VmRecord, seen: Observation) -> bool:
-    """Whether the root disk has not grown yet to what is recorded."""
+    """Return whether the root disk is still smaller than its recorded size."""
     return seen.disk_bytes is not None and seen.disk_bytes < record.disk_bytes
 
 
 def update_due(record: VmRecord, seen: Observation) -> bool:
-    """Whether a guest that is on has not taken up yet what it can while it runs."""
+    """Return whether a running or paused guest has not received the latest live changes yet."""
     on = seen.state in {DomainState.RUNNING, DomainState.PAUSED}
     return on and seen.running_revision not in {None, record.config_revision}
 
 
 def release_due(record: VmRecord, seen: Observation) -> bool:
-    """Whether neither the definition nor a guest has the volumes that were taken out.
+    """Return whether both the definition and the guest have released the detached volumes.
 
-    A guest that is going off still has what it runs with; one that was saved gets that again.
+    A guest that is shutting down still has its volumes, and a saved guest gets them back on resume.
     """
     up_to_date = (
         is_off(seen) and not seen.saved
@@ -156,7 +158,7 @@ def release_due(record: VmRecord, seen: Observation) -> bool:
 
 
 def _power(record: VmRecord, seen: Observation, stopping: Stopping | None, now: float) -> Plan:
-    """The next step for the newest power order."""
+    """Return the next step towards the requested power state."""
     if record.settled:
         return Plan(step=Step.NOTHING)
     if record.action is PowerAction.RESTART:
@@ -177,7 +179,7 @@ def _power(record: VmRecord, seen: Observation, stopping: Stopping | None, now: 
 
 
 def _restart(record: VmRecord, seen: Observation, stopping: Stopping | None, now: float) -> Plan:
-    """Off, that said, and then on: whoever comes after a crash knows which boot is the new one."""
+    """Stop, report the stop, then start. After a crash, the report identifies the new boot."""
     if record.report.power_generation == record.power_generation - 1:
         return _start(seen, stopping, now)
     if seen.state in _OFF:
@@ -186,7 +188,7 @@ def _restart(record: VmRecord, seen: Observation, stopping: Stopping | None, now
 
 
 def _start(seen: Observation, stopping: Stopping | None, now: float) -> Plan:
-    """A guest that was just asked to power off still runs: it is started once it is off."""
+    """Start the guest. A guest that was just told to power off is started once it is off."""
     if seen.state is DomainState.STOPPING:
         return Plan(step=Step.WAIT, wake_seconds=ACPI_REPEAT_SECONDS)
     if seen.state is not DomainState.RUNNING:
@@ -197,7 +199,7 @@ def _start(seen: Observation, stopping: Stopping | None, now: float) -> Plan:
 
 
 def press(record: VmRecord, stopping: Stopping | None, now: float) -> Stopping:
-    """The graceful stop as it stands once SHUTDOWN was done at `now`."""
+    """Return the state of the graceful stop after a SHUTDOWN step at time `now`."""
     order = order_of(record)
     if stopping is not None and stopping.order == order:
         return replace(stopping, pressed=now)
@@ -205,12 +207,12 @@ def press(record: VmRecord, stopping: Stopping | None, now: float) -> Stopping:
 
 
 def is_off(seen: Observation) -> bool:
-    """Whether no guest runs, however it came to that."""
+    """Return whether the domain is stopped or has failed."""
     return seen.state in _OFF
 
 
 def order_of(record: VmRecord) -> tuple[int, bool]:
-    """What a graceful stop belongs to."""
+    """Return the key that identifies the request behind a graceful stop."""
     return record.power_generation, record.deleting
 
 
@@ -228,9 +230,9 @@ def _stop(record: VmRecord, stopping: Stopping | None, now: float) -> Plan:
 
 
 def report(record: VmRecord, seen: Observation, *, done: bool) -> VmReport:
-    """What to report of a VM after a look.
+    """Return the report for a VM after an observation.
 
-    :param done: whether the newest power order is fulfilled.
+    :param done: whether the newest power request is fulfilled.
     """
     old = record.report
     on = not is_off(seen)
@@ -252,17 +254,17 @@ def report(record: VmRecord, seen: Observation, *, done: bool) -> VmReport:
 
 
 def off_for_restart(record: VmRecord, seen: Observation) -> VmReport:
-    """What to report of a guest that is off in the middle of a restart."""
+    """Return the report for a guest that is off in the middle of a restart."""
     return replace(report(record, seen, done=False), power_generation=record.power_generation - 1)
 
 
 def reset(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
-    """What to report right after a reset: the guest begins anew with the config that it has."""
+    """Return the report right after a reset. The guest reboots with its current configuration."""
     return replace(report(record, seen, done=True), console_offset=console_offset)
 
 
 def disobeyed(record: VmRecord, seen: Observation) -> bool:
-    """Whether a VM is not what it was ordered to be, once that was given up."""
+    """Return whether the VM differs from its requested power state after the worker gave up."""
     if record.action is PowerAction.REVERT:
         return True
     if seen.state is not DomainState.RUNNING:
@@ -272,20 +274,21 @@ def disobeyed(record: VmRecord, seen: Observation) -> bool:
 
 
 def booted(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
-    """What to report right after a boot was ordered and succeeded.
+    """Return the report right after a successful start.
 
-    The order is fulfilled whatever is seen: a guest that went off at once is not booted again.
+    The request counts as fulfilled whatever is observed, so a guest that powers off at once is not
+    started again.
     """
-    # A guest that libvirt had saved goes on with the definition that it was saved with.
+    # A guest that libvirt had saved resumes with the definition that was saved with it.
     boot_revision = seen.boot_revision or record.config_revision
     boot = replace(record.report, boot_revision=boot_revision, console_offset=console_offset)
     return report(replace(record, report=boot), seen, done=True)
 
 
 def failed(record: VmRecord, message: str) -> VmReport:
-    """What to report when an order cannot be carried out: it is given up, and says why.
+    """Return the report for a request that was given up, with the reason.
 
-    A guest that is on, as it was ordered to be, has not failed: it cannot take up a change.
+    A guest that is on as requested is not marked as failed: it only could not apply a change.
     """
     on = record.report.state in {VmState.RUNNING, VmState.PAUSED}
     if record.settled and on:
@@ -301,7 +304,7 @@ def failed(record: VmRecord, message: str) -> VmReport:
 
 
 def without_guest(said: VmReport) -> VmReport:
-    """A report of a VM that has no domain: whatever it was before, it does not run."""
+    """Adjust a report for a VM that has no domain and therefore cannot be running."""
     if said.state not in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}:
         return said
     return VmReport(
@@ -313,5 +316,5 @@ def without_guest(said: VmReport) -> VmReport:
 
 
 def defined(record: VmRecord) -> VmReport:
-    """What to report once a VM that could not be defined before is defined after all."""
+    """Return the report for a VM that was defined successfully after an earlier failure."""
     return replace(record.report, state=VmState.STOPPED, message="")

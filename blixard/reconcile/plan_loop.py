@@ -1,7 +1,7 @@
-"""The leader drives operations with several VMs: drains, returns and balancing.
+"""The control loop for batch operations: draining a node, moving its VMs back, and rebalancing.
 
-It runs on every node and works where that leads. All that it knows is in the state, so a new leader
-goes on where the old one was; only the time without progress starts again from zero.
+The loop runs on every node and acts only on the leader. Its progress is stored in the replicated
+state, so a new leader continues where the old one stopped. Only the stall timers restart from zero.
 """
 
 from __future__ import annotations
@@ -32,18 +32,21 @@ from blixard.state.plans import under_way
 _log = structlog.get_logger(__name__)
 
 LOOK_SECONDS = 5.0
-"""How often to look where nothing changes: time alone ends a deadline, and patience."""
+"""The poll interval while the state does not change, because deadlines and timeouts still
+expire.
+"""
 RETRY_SECONDS = 1.0
 AGAIN_SECONDS = 10.0
-"""What could not begin is not tried again for so long, unless a step has come to its end."""
+"""How long a refused step is not retried, unless another step changes first."""
 _OPEN = {StepState.WAITING, StepState.RUNNING}
 
 
 @dataclass(frozen=True, kw_only=True)
 class PlanPorts:
-    """The state, how old it is by now, the log's members, and what draws the ids of moves.
+    """The dependencies of `PlanLoop`.
 
-    `stop_timeout_seconds`: so long a guest has to shut down.
+    `age_ms` returns the state's current age. `random` supplies the bytes for migration IDs.
+    `stop_timeout_seconds` is how long a guest may take to shut down.
     """
 
     state: Callable[[], ClusterState]
@@ -57,14 +60,14 @@ class PlanPorts:
 
 
 class _Refusal(NamedTuple):
-    """Why a VM's step could not begin, and until when that is taken for true."""
+    """Why a VM's step could not begin, and until when the step is not retried."""
 
     reason: str
     until: float
 
 
 class PlanLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: PlanPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -75,11 +78,11 @@ class PlanLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin; the engine must have started."""
+        """Start the loop. The consensus engine must have started."""
         self._task = spawn(self._run(), name="plans", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop between steps; whoever leads next goes on."""
+        """Stop between steps. The next leader continues."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
@@ -97,28 +100,30 @@ class PlanLoop:
                     await asyncio.sleep(RETRY_SECONDS)
 
     async def _go_on(self) -> bool:
-        """Take the next step, or wait until there may be one; False once the node stops."""
-        one = under_way(self._ports.state())
-        if one is None:  # what was refused was part of the last one
+        """Execute the next step, or wait until one may be possible. Return False if the node
+        stops.
+        """
+        operation = under_way(self._ports.state())
+        if operation is None:  # The refusals belonged to the previous operation.
             self._refused.clear()
             self._stuck_since = None
-        elif await self._has_stepped(one):
+        elif await self._has_stepped(operation):
             return True
-        changes = self._ports.watch(lambda: _basis(self._ports.state(), one))
-        await anext(changes, None)  # how it is now, and was for the decision: nothing came between
+        changes = self._ports.watch(lambda: _basis(self._ports.state(), operation))
+        await anext(changes, None)  # Skip the current state, which the decision above was based on.
         with suppress(TimeoutError):
             async with asyncio.timeout(self._next_look()):
                 return await anext(changes, None) is not None
         return True
 
     def _next_look(self) -> float:
-        """In how many seconds to look again where nothing changes."""
+        """Return the seconds until the next pass if the state does not change."""
         time = asyncio.get_running_loop().time()
         expiring = (max(0.0, refusal.until - time) for refusal in self._refused.values())
         return min((LOOK_SECONDS, *expiring))
 
-    async def _has_stepped(self, one: OperationRecord) -> bool:
-        """Whether there was something to do."""
+    async def _has_stepped(self, operation: OperationRecord) -> bool:
+        """Plan and execute the next step. Return whether there was anything to do."""
         ports, time = self._ports, asyncio.get_running_loop().time()
         self._refused = {vm: old for vm, old in self._refused.items() if time < old.until}
         since = time if self._stuck_since is None else self._stuck_since
@@ -128,50 +133,60 @@ class PlanLoop:
             caps=ports.caps,
             refused={vm: old.reason for vm, old in self._refused.items()},
             stop_timeout_seconds=ports.stop_timeout_seconds,
-            stalled_seconds=self._progress.unchanged_for("", _progress(ports.state(), one), time),
+            stalled_seconds=self._progress.unchanged_for(
+                "", _progress(ports.state(), operation), time
+            ),
         )
-        body, stuck, refused = next_turn(ports.state(), one, now)
+        body, stuck, refused = next_turn(ports.state(), operation, now)
         if refused:
             until = time + AGAIN_SECONDS
             self._refused |= {vm: _Refusal(why, until) for vm, why in refused.items()}
-            await asyncio.sleep(0)  # others have something to do as well
+            await asyncio.sleep(0)  # Let other tasks run.
             return True
         self._stuck_since = since if stuck else None
         if isinstance(body, BeginMigration):
             await self._begin(body, since)
         elif body is not None:
             if isinstance(body, AdvancePlan) and body.steps:
-                self._refused.clear()  # there may be room now
+                self._refused.clear()  # Capacity may have been freed.
             outcome = await ports.propose(body)
             if outcome.code is not None:
-                _log.info("an operation went on meanwhile", id=one.id, reason=outcome.message)
-                await asyncio.sleep(RETRY_SECONDS)  # what is refused changes the log as well
+                _log.info("an operation went on meanwhile", id=operation.id, reason=outcome.message)
+                # Back off: a refused command is a log entry too.
+                await asyncio.sleep(RETRY_SECONDS)
         return body is not None
 
     async def _begin(self, body: BeginMigration, since: float) -> None:
-        """Begin the move of a VM. Where that is refused, the others have their turn first.
+        """Begin a VM's migration. If it is refused, the other VMs are tried first.
 
-        :param since: when nothing could begin any more, should this be refused for ever.
+        :param since: the time from which the operation counts as stuck if refusals continue.
         """
-        one = replace(body.operation, id=self._ports.random(4).hex())
-        outcome = await self._ports.propose(replace(body, operation=one))
+        migration = replace(body.operation, id=self._ports.random(4).hex())
+        outcome = await self._ports.propose(replace(body, operation=migration))
         if outcome.code is not None:
-            _log.info("a move cannot begin", vm=one.name, to=one.target, reason=outcome.message)
+            _log.info(
+                "a move cannot begin",
+                vm=migration.name,
+                to=migration.target,
+                reason=outcome.message,
+            )
             again = RETRY_SECONDS if outcome.code is Code.CONFLICT else AGAIN_SECONDS
             until = asyncio.get_running_loop().time() + again
-            self._refused[one.vm] = _Refusal(outcome.message, until)
+            self._refused[migration.vm] = _Refusal(outcome.message, until)
             self._stuck_since = since
 
 
 def _progress(state: ClusterState, operation: OperationRecord) -> tuple[object, ...]:
-    """A value that changes with each step, and with each migration that a step may queue behind."""
+    """Return a value that changes with each step, and each migration that a step may queue
+    behind.
+    """
     return operation.id, operation.plan, *map(progress_of, active_migrations(state))
 
 
-def _basis(state: ClusterState, one: OperationRecord | None) -> tuple[object, ...]:
-    """What a decision depends on beside the time: most entries of the log change nothing of it."""
-    if one is None or one.plan is UNSET:
+def _basis(state: ClusterState, operation: OperationRecord | None) -> tuple[object, ...]:
+    """Return the parts of the state that a decision depends on. Most commands change none."""
+    if operation is None or operation.plan is UNSET:
         return (state.operations,)
-    vms = (state.vms.get(step.vm) for step in one.plan.steps if step.state in _OPEN)
+    vms = (state.vms.get(step.vm) for step in operation.plan.steps if step.state in _OPEN)
     nodes = state.nodes, state.cordons, state.rooms, state.loads, state.placement_rules
     return (state.operations, state.wrong_clocks, *nodes, *vms)

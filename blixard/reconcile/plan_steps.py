@@ -1,7 +1,7 @@
-"""What has become of each step of an operation with several VMs, and how the next one begins. Pure.
+"""Tracks the steps of a batch operation and decides how the next step begins. Pure.
 
-A step that cannot begin now is *blocked*. What is in its way may pass by itself, as another order
-for the VM does; or nobody knows that it will, as where no node has room.
+A step that cannot begin now is *blocked*. The obstacle is either transient, such as a pending power
+change of the VM, or possibly permanent, such as a lack of capacity on every node.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ from blixard.state.plans import to_leave
 from blixard.state.silence import why_unknown
 
 ATTEMPTS = 3
-"""So many moves of a VM fail before its step is given up."""
+"""The number of failed migrations of a VM after which its step is given up."""
 
 
 class Caps(NamedTuple):
-    """So many VMs may come to a node, or leave it, and be on their way in the cluster, at a time;
-    0: any.
+    """Limits on concurrent migrations: into or out of one node, and in the cluster. 0:
+    unlimited.
     """
 
     node: int = 0
@@ -53,12 +53,12 @@ ANY = Caps()
 
 @dataclass(frozen=True, kw_only=True)
 class Now:
-    """What the leader knows beside the state.
+    """The leader's inputs besides the replicated state.
 
-    `age_ms` is how old that is by now, `stuck_seconds` for how long nothing could begin. `refused`:
-    why a VM's step could not begin a moment ago, by its UUID; it is not tried again for a while.
-    `stop_timeout_seconds`: so long a guest has to shut down. `stalled_seconds`: for how long no
-    step has changed and no migration has made progress.
+    `age_ms` is the state's current age. `stuck_seconds` is how long no step could begin. `refused`
+    maps a VM's UUID to the reason why its step was recently refused; such a step is not retried for
+    a while. `stop_timeout_seconds` is how long a guest may take to shut down. `stalled_seconds` is
+    how long no step has changed and no migration has made progress.
     """
 
     age_ms: int
@@ -70,7 +70,7 @@ class Now:
 
 
 class Traffic(NamedTuple):
-    """So many VMs are on their way, in all, from each node and to each node."""
+    """The number of active migrations: in total, by source node and by target node."""
 
     total: int
     leaving: Counter[str]
@@ -78,75 +78,77 @@ class Traffic(NamedTuple):
 
 
 def traffic(state: ClusterState) -> Traffic:
-    """That of all moves which are not over, whoever began them. Overdue ones send nothing."""
+    """Count all active migrations in the cluster, except overdue ones, which send nothing."""
     moves = [move for move in active_migrations(state) if move.overdue is UNSET]
     return Traffic(
-        len(moves), Counter(one.source for one in moves), Counter(one.target for one in moves)
+        len(moves),
+        Counter(migration.source for migration in moves),
+        Counter(migration.target for migration in moves),
     )
 
 
 class Blocked(NamedTuple):
-    """Why a step cannot begin now."""
+    """Why a step cannot begin now. `passes` is True if the obstacle is transient."""
 
     reason: str
     passes: bool = False
 
 
-def followed(state: ClusterState, one: OperationRecord, step: StepRecord) -> StepRecord:
-    """A step as it is by now."""
+def followed(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
+    """Return the step, updated from the current state of its VM and its migration."""
     vm = state.vms.get(step.vm)
     if step.state is StepState.RUNNING:
         if step.moves:
-            return _moved(state, one, step)
-        return _ordered(state, one, step, vm)
+            return _moved(state, operation, step)
+        return _ordered(state, operation, step, vm)
     if step.state is not StepState.WAITING:
         return step
     if vm is None or vm.deleting:
         return replace(step, state=StepState.DONE, reason="it is deleted")
     if step.way is PlannedWay.LEAVE:
         return replace(step, state=StepState.DONE)
-    if _is_there(one, step, vm):
+    if _is_there(operation, step, vm):
         return replace(step, state=StepState.DONE, target=vm.node)
     if step.way is PlannedWay.START and is_on(vm):
         return replace(step, state=StepState.DONE, reason="it is on")
-    drained = one.kind is OperationKind.DRAIN_NODE and step.way is not PlannedWay.OFFLINE
+    drained = operation.kind is OperationKind.DRAIN_NODE and step.way is not PlannedWay.OFFLINE
     if drained and not is_on(vm) and vm.settled:
         return replace(step, state=StepState.DONE, target="", reason="it is off")
     return step
 
 
-def _is_there(one: OperationRecord, step: StepRecord, vm: VmRecord) -> bool:
-    """Whether a VM is where its step takes it: for a drain that is anywhere else."""
+def _is_there(operation: OperationRecord, step: StepRecord, vm: VmRecord) -> bool:
+    """Return whether the VM has reached the step's destination: for a drain, any other node."""
     if vm.moving is not UNSET:
         return False
-    if one.kind is OperationKind.DRAIN_NODE:
-        return vm.node != one.source
+    if operation.kind is OperationKind.DRAIN_NODE:
+        return vm.node != operation.source
     return step.moves and vm.node == step.target
 
 
-def _moved(state: ClusterState, one: OperationRecord, step: StepRecord) -> StepRecord:
-    """A step whose move is under way, or over."""
-    move = state.operations.get(step.operation or "")
+def _moved(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
+    """Return the updated step for a migration that is running or has ended."""
+    migration = state.operations.get(step.operation or "")
     again = replace(step, state=StepState.WAITING)
-    if move is None:
+    if migration is None:
         return again
-    if not move.ended:
+    if not migration.ended:
         return step
-    if move.state is OperationState.COMPLETED:
+    if migration.state is OperationState.COMPLETED:
         return replace(step, state=StepState.DONE)
-    if move.state is OperationState.CANCELLED:
-        if one.cancel is UNSET and move.cancel is not UNSET:
+    if migration.state is OperationState.CANCELLED:
+        if operation.cancel is UNSET and migration.cancel is not UNSET:
             return replace(step, state=StepState.FAILED, reason="its move was cancelled")
-        return again  # for an order that the VM got: that comes first
+        return again  # Cancelled by a request for the VM, which takes priority.
     attempts = (step.attempts or 0) + 1
-    tried = replace(again, attempts=attempts, reason=move.message)
-    return tried if attempts < ATTEMPTS else given_up(state, one, tried, move.message)
+    tried = replace(again, attempts=attempts, reason=migration.message)
+    return tried if attempts < ATTEMPTS else given_up(state, operation, tried, migration.message)
 
 
 def _ordered(
-    state: ClusterState, one: OperationRecord, step: StepRecord, vm: VmRecord | None
+    state: ClusterState, operation: OperationRecord, step: StepRecord, vm: VmRecord | None
 ) -> StepRecord:
-    """A step whose VM was ordered off, or on."""
+    """Return the updated step for a VM that was told to stop or start."""
     if vm is None or vm.deleting:
         return replace(step, state=StepState.DONE, reason="it is deleted")
     if not vm.settled:
@@ -158,33 +160,36 @@ def _ordered(
 
 
 def why_lost(state: ClusterState, step: StepRecord) -> str:
-    """Why nobody can tell when a step under way ends: its migration waits for a node, or the node
-    that has the VM does not answer.
+    """Return why a running step may never end, or ''.
+
+    Either its migration waits for a node, or the VM's node is unreachable.
     """
-    move = state.operations.get(step.operation or "")
-    if move is not None and (waiting := why_waiting(state, move)):
+    migration = state.operations.get(step.operation or "")
+    if migration is not None and (waiting := why_waiting(state, migration)):
         return waiting
     vm = state.vms.get(step.vm)
     return "" if vm is None else why_unknown(state, vm.node)
 
 
 def abandoned(
-    state: ClusterState, one: OperationRecord, step: StepRecord, reason: str
+    state: ClusterState, operation: OperationRecord, step: StepRecord, reason: str
 ) -> StepRecord:
-    """A step that nobody waits for any more; a guest that has left the node is not on there."""
+    """End a step without waiting further. A drain step is done if its VM has left the node."""
     vm = state.vms.get(step.vm)
-    left = one.kind is OperationKind.DRAIN_NODE and (vm is None or vm.node != one.source)
+    left = operation.kind is OperationKind.DRAIN_NODE and (
+        vm is None or vm.node != operation.source
+    )
     return replace(step, state=StepState.DONE if left else StepState.FAILED, reason=reason)
 
 
 def given_up(
-    state: ClusterState, one: OperationRecord, step: StepRecord, reason: str
+    state: ClusterState, operation: OperationRecord, step: StepRecord, reason: str
 ) -> StepRecord:
-    """A step whose VM cannot move: what becomes of it then was said with the operation."""
-    assert one.plan is not UNSET
-    unmovable = one.plan.unmovable
-    answers = not why_unknown(state, one.source)
-    if one.kind is not OperationKind.DRAIN_NODE or not step.moves or not answers:
+    """Return the step for a VM that cannot migrate, according to the plan's `unmovable` setting."""
+    assert operation.plan is not UNSET
+    unmovable = operation.plan.unmovable
+    answers = not why_unknown(state, operation.source)
+    if operation.kind is not OperationKind.DRAIN_NODE or not step.moves or not answers:
         unmovable = Unmovable.REFUSE
     if unmovable is Unmovable.REFUSE:
         return replace(step, state=StepState.FAILED, reason=reason)
@@ -194,19 +199,20 @@ def given_up(
     )
 
 
-def stragglers(state: ClusterState, one: OperationRecord) -> list[StepRecord]:
-    """Steps for VMs that came to be on a node since its drain was planned: an older move brought
-    them, or somebody has started them on the host.
+def stragglers(state: ClusterState, operation: OperationRecord) -> list[StepRecord]:
+    """Return new steps for guests that appeared on the node after its drain was planned.
+
+    An older migration may have brought them, or they were started directly on the host.
     """
-    assert one.plan is not UNSET
-    if one.kind is not OperationKind.DRAIN_NODE:
+    assert operation.plan is not UNSET
+    if operation.kind is not OperationKind.DRAIN_NODE:
         return []
     open_ones = {
         step.vm
-        for step in one.plan.steps
+        for step in operation.plan.steps
         if step.state is not StepState.DONE or step.way is PlannedWay.LEAVE
     }
-    found = [vm for vm in to_leave(state, one.source) if vm.uuid not in open_ones]
+    found = [vm for vm in to_leave(state, operation.source) if vm.uuid not in open_ones]
     new = [StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in found]
     if not state.policies:
         return new
@@ -216,47 +222,49 @@ def stragglers(state: ClusterState, one: OperationRecord) -> list[StepRecord]:
 
 def begun(
     state: ClusterState,
-    one: OperationRecord,
+    operation: OperationRecord,
     place: int,
     now: Now,
     others: Traffic,
 ) -> c.Body | Blocked:
-    """The command that begins a step, or why there is none now."""
-    assert one.plan is not UNSET
-    step = one.plan.steps[place]
+    """Return the command that begins a step, or the reason why the step is blocked."""
+    assert operation.plan is not UNSET
+    step = operation.plan.steps[place]
     vm = state.vms[step.vm]
     if vm.uuid in now.refused:
         return Blocked(now.refused[vm.uuid])
-    if reason := why_unknown(state, vm.node):  # first: nothing else passes on a silent node
+    if reason := why_unknown(state, vm.node):  # First: on such a node no obstacle clears.
         return Blocked(reason)
     if reason := why_busy(state, vm):
         return Blocked(reason, passes=True)
     if step.moves:
-        return _move(state, one, step, vm, now.caps, others)
+        return _move(state, operation, step, vm, now.caps, others)
     if step.way is PlannedWay.START and (reason := why_cordoned(state, vm.node)):
         return Blocked(reason)
-    if not vm.settled:  # whom somebody is switching off just now is not to start again
+    if not vm.settled:  # A VM that is being stopped right now must not be restarted later.
         return Blocked(f"VM {vm.name} is {vm.state}", passes=True)
     return c.AdvancePlan(
-        id=one.id,
+        id=operation.id,
         state=OperationState.TRANSFERRING,
-        turn=one.turns,
+        turn=operation.turns,
         steps={place: replace(step, state=StepState.RUNNING)},
-        message=one.message,
+        message=operation.message,
         stop_timeout_seconds=now.stop_timeout_seconds,
     )
 
 
 def _move(
     state: ClusterState,
-    one: OperationRecord,
+    operation: OperationRecord,
     step: StepRecord,
     vm: VmRecord,
     caps: Caps,
     others: Traffic,
 ) -> c.Body | Blocked:
-    """The move to the planned target. A drain takes another one where that does not do any more, or
-    where the move there has failed.
+    """Plan the migration to the step's target.
+
+    A drain chooses another target if the planned one is no longer suitable, or if a migration to it
+    has failed.
     """
     if caps.cluster and others.total >= caps.cluster:
         return Blocked(f"{others.total} VMs are on their way in the cluster", passes=True)
@@ -265,44 +273,46 @@ def _move(
     coming = others.coming.items()
     full = frozenset(node for node, count in coming if caps.node and count >= caps.node)
     barred = frozenset(step.barred or ())
-    wish = Move(
+    request = Move(
         vm=vm.name,
         target=step.target,
         offline=step.way is PlannedWay.RESTART,
-        force=one.plan is not UNSET and one.plan.force,
-        part_of=one.id,
+        force=operation.plan is not UNSET and operation.plan.force,
+        part_of=operation.id,
     )
-    if one.kind is not OperationKind.DRAIN_NODE:
+    if operation.kind is not OperationKind.DRAIN_NODE:
         if step.target in full:
             return Blocked(f"VM {vm.name} waits for its turn on {step.target}", passes=True)
-        return _planned(state, wish)
-    failed = _failed_at(state, one, vm) if step.attempts else frozenset[str]()
+        return _planned(state, request)
+    failed = _failed_at(state, operation, vm) if step.attempts else frozenset[str]()
     if step.target and step.target not in full | failed:
-        found = _planned(state, wish)
+        found = _planned(state, request)
         if not isinstance(found, Blocked) or found.passes:
             return found
     for avoided in dict.fromkeys((full | failed, full)):
-        found = _planned(state, dataclasses.replace(wish, target="", barred=barred | avoided))
+        found = _planned(state, dataclasses.replace(request, target="", barred=barred | avoided))
         if not isinstance(found, Blocked) or found.passes or not avoided:
             return found
-    found = _planned(state, dataclasses.replace(wish, target="", barred=barred))
+    found = _planned(state, dataclasses.replace(request, target="", barred=barred))
     if isinstance(found, Blocked):
         return found
     return Blocked(f"VM {vm.name} waits for its turn on {found.operation.target}", passes=True)
 
 
 def _planned(state: ClusterState, wish: Move) -> c.BeginMigration | Blocked:
-    """The command for a move."""
+    """Return the command for a migration, or the reason why it is blocked."""
     try:
         return plan_move(state, wish)
     except BlixardError as error:
         return Blocked(error.message, passes=error.retry_after is not None)
 
 
-def _failed_at(state: ClusterState, one: OperationRecord, vm: VmRecord) -> frozenset[str]:
-    """Where moves of a VM have failed for this operation."""
+def _failed_at(state: ClusterState, operation: OperationRecord, vm: VmRecord) -> frozenset[str]:
+    """Return the targets to which this operation has failed to migrate the VM."""
     return frozenset(
         move.target
         for move in state.operations.values()
-        if move.part_of == one.id and move.vm == vm.uuid and move.state is OperationState.FAILED
+        if move.part_of == operation.id
+        and move.vm == vm.uuid
+        and move.state is OperationState.FAILED
     )

@@ -1,4 +1,4 @@
-"""What the reconcile loop is handed by the daemon."""
+"""The dependencies that the daemon passes to the VM and volume loops."""
 
 from __future__ import annotations
 
@@ -19,21 +19,24 @@ from blixard.vm.layout import VmFiles
 from blixard.vm.permit_files import PermitFiles
 
 PLACES = 8
-"""So many VMs and volumes are worked on at a time. What has begun goes to its end when the daemon
-stops, and holds descriptors and processes until then; libvirt answers no more calls at once."""
+"""The maximum number of VMs and volumes that are worked on concurrently.
+
+Work in progress runs to completion when the daemon stops, and holds file descriptors and processes
+until then. libvirt does not serve more calls at once anyway.
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Ports:
-    """Reading the state, watching it, proposing as this node, and this node's files. `read_index`
-    returns when this node knows everything that was decided before it was called.
+    """Access to the replicated state, the hypervisor and this node's files.
 
-    `read_index` returns once the state has all that was acknowledged before.
-    `user_data(record)` opens a VM's sealed user-data; it raises FAILED_PRECONDITION. Whoever makes,
-    starts or removes something takes one of the `places`, and waits for nobody else meanwhile.
-    `held` are the VMs whose start waits for others, after a boot of the host. `remarks` are what
-    other loops have to say in the status of a VM, by its UUID. `before_off` are awaited with the
-    UUID of a guest that has shut down, before the cluster is told so.
+    `read_index` returns once the local state includes everything committed before the call.
+    `user_data(record)` decrypts a VM's sealed user-data, or raises FAILED_PRECONDITION.
+
+    A task that creates, starts or removes something acquires `places`, and must not wait for other
+    tasks while it holds that semaphore. `held` contains the VMs that wait for their place in the
+    autostart order. `remarks` holds other loops' status messages by VM UUID. The `before_off` hooks
+    are awaited with the UUID of a guest that has shut down, before the stop is reported.
     """
 
     node: str

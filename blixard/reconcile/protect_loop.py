@@ -1,4 +1,4 @@
-"""The driver of the standby copies of one node's VMs: a protector for each VM that has any."""
+"""The source's side of replication: runs a `Protector` for each replicated VM of this node."""
 
 from __future__ import annotations
 
@@ -24,17 +24,19 @@ from blixard.vm.backend import DomainState
 _log = structlog.get_logger(__name__)
 
 LAST_CHANGES_SECONDS = 20.0
-"""How long a guest's stop, and the daemon's, waits for the last changes to be sent."""
+"""How long the stop of a guest or of the daemon waits for the last changes to be replicated."""
 GUESTS_SECONDS = 30.0
-"""How long guests get to shut down before their host does; systemd gives the daemon 90 in all."""
+"""How long guests get to shut down before their host does. systemd allows the daemon 90 s."""
 LOOK_SECONDS = 60.0
-"""How often holders are judged whatever happens: nobody announces that a silence is long."""
+"""How often replica nodes are re-evaluated. No event announces that an outage has become long."""
 AT_ONCE = 4
-"""So many copies are renewed on one holder at a time, and as many are made there beside them."""
+"""The limit on concurrent updates per replica node. Initial transfers have a separate, equal
+limit.
+"""
 
 
 class ProtectLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -47,13 +49,13 @@ class ProtectLoop:
         ports.vms.before_off.append(self.send_last_changes)
 
     def start(self) -> None:
-        """Begin; the backend must be open."""
+        """Start the loop. The backend must be open."""
         checks = check_suspects(self._ports.vms)
         for work in (self._follow_state(), self._look_regularly(), checks):
             self._tasks.append(spawn(work, name="protect", on_failure=self._on_failure))
 
     async def send_last_changes(self, uuid: str) -> None:
-        """Renew the copies of a VM now, if it has any; not for longer than the limit."""
+        """Update a VM's replicas now, if it has any. Waits at most LAST_CHANGES_SECONDS."""
         if (protector := self._protectors.get(uuid)) is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LAST_CHANGES_SECONDS):
@@ -62,41 +64,43 @@ class ProtectLoop:
             _log.warning("the last changes have not reached every copy in time", uuid=uuid)
 
     def guests(self) -> set[str]:
-        """Those that are to shut down before their host, by UUID."""
+        """Return the UUIDs of the guests that must shut down before their host."""
         state = self._ports.vms.state()
         return {vm.uuid for vm in state.vms_on(self._ports.vms.node) if shuts_down_first(state, vm)}
 
     async def shut_guests_down(self) -> None:
-        """The host goes down, and with the daemon gone nobody would send what they write last.
+        """Shut down replicated guests before the host, while the daemon can still send their
+        writes.
 
-        `close` sends that. Nobody else may follow the hypervisor's events by now.
+        `close` sends those last writes. No other task may still consume the hypervisor's events.
         """
-        await self._send_all()  # the holders may be going down as well
+        await self._send_all()  # The replica nodes may be shutting down too.
         bells = {uuid: asyncio.Event() for uuid in self.guests()}
         ringing = spawn(self._ring_at_events(bells), name="protect", on_failure=self._on_failure)
         try:
-            # Each by itself: one that hangs or fails must not cost the others their last writes.
+            # Independently, so that a guest that hangs or fails does not cost others their last
+            # writes.
             await asyncio.gather(*(self._shut_down(uuid, bell) for uuid, bell in bells.items()))
         finally:
             ringing.cancel()
             await asyncio.gather(ringing, return_exceptions=True)
 
     async def close(self) -> None:
-        """Send the last changes, for the host may be going down, and stop."""
+        """Send the last changes, because the host may be shutting down, and stop the loop."""
         try:
             await self._send_all()
         finally:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
-            await asyncio.gather(*(one.close() for one in self._protectors.values()))
+            await asyncio.gather(*(protector.close() for protector in self._protectors.values()))
             self._protectors.clear()
 
     async def _send_all(self) -> None:
         await asyncio.gather(*map(self.send_last_changes, list(self._protectors)))
 
     async def _ring_at_events(self, bells: Mapping[str, asyncio.Event]) -> None:
-        with suppress(BlixardError):  # then each guest gets all of its time
+        with suppress(BlixardError):  # Without events, each guest gets its full timeout.
             async for _ in self._ports.vms.backend.events():
                 for bell in bells.values():
                     bell.set()
@@ -106,7 +110,7 @@ class ProtectLoop:
         try:
             async with asyncio.timeout(GUESTS_SECONDS):
                 seen = await backend.observe(uuid)
-                # A paused one writes nothing, and would have to go on to hear the button.
+                # A paused guest writes nothing, and would have to resume to see the power button.
                 if seen is None or seen.state is not DomainState.RUNNING:
                     return
                 await backend.shutdown(uuid)
@@ -124,21 +128,21 @@ class ProtectLoop:
         seen = await self._ports.vms.backend.observe(uuid)
         return seen is not None and not is_off(seen)
 
-    def _place(self, one: StandbyRecord) -> asyncio.Semaphore:
-        return self._places[one.node, one.is_whole]
+    def _place(self, replica: StandbyRecord) -> asyncio.Semaphore:
+        return self._places[replica.node, replica.is_whole]
 
     async def _follow_state(self) -> None:
         ports = self._ports.vms
-        ours = Residents(ports.node, lambda vm: bool(vm.spec.protect.copies or vm.standbys))
+        replicated = Residents(ports.node, lambda vm: bool(vm.spec.protect.copies or vm.standbys))
         around: tuple[object, ...] = ()
         async for _ in ports.watch():
             state = ports.state()
-            # Persistent maps: the very same one has not changed.
+            # The maps are persistent, so the same object means no change.
             before, around = around, (state.nodes, state.images)
             if any(map(is_not, before, around)):
                 for protector in self._protectors.values():
                     protector.ring()
-            changes = ours.catch_up(state)
+            changes = replicated.catch_up(state)
             for uuid, old, new in changes:
                 if old is None:
                     self._protectors[uuid] = Protector(
@@ -146,7 +150,7 @@ class ProtectLoop:
                     )
                 elif new is not None:
                     self._protectors[uuid].ring()
-            for uuid in [one.uuid for one in changes if one.new is None]:
+            for uuid in [change.uuid for change in changes if change.new is None]:
                 await self._protectors[uuid].close()
                 del self._protectors[uuid]
 

@@ -1,4 +1,4 @@
-"""Keeps the standby copies of one VM of this node new, each holder's by a task of its own."""
+"""Replicates one VM of this node, with a separate task for each replica node."""
 
 from __future__ import annotations
 
@@ -31,24 +31,30 @@ from blixard.state.silence import silent_since
 _log = structlog.get_logger(__name__)
 
 GATHER_SECONDS = 10.0
-"""How long a slower holder is waited for, so that one command tells of all."""
+"""How long to wait for a slower replica node, so that one command reports all replicas."""
 REPORT_SECONDS = 10.0
 _CONFLICTS_UNTOLD = 3
-"""A reading that gives way goes on at once: that is no news, unless it gets nowhere."""
+"""The number of consecutive conflicts after which an error is reported.
+
+A transfer that yields to other work on the disks resumes promptly, so a conflict matters only if
+the transfer makes no progress.
+"""
 _EARLY_MAX = 4
-"""Some guests get a volume only at their next start."""
+"""The limit on early retries for a missing volume. Some guests get one only at their next start."""
 _PROGRESS_BYTES = 1 << 20
 _ERROR_LENGTH = 300
 
 Places = Callable[[StandbyRecord], AbstractAsyncContextManager[object]]
-"""Waits until it is the turn of a copy among those of all VMs."""
+"""Returns a concurrency slot for a replica's transfer. The slots are shared by all VMs."""
 
 
 @dataclass
 class _Holder:
-    """`news` is what the state does not say yet. `asked` is the last order to send the last changes
-    that was carried out or has failed. `too_early` counts checkpoints that came before a change of
-    the VM's volumes had reached its guest.
+    """The replication state for one replica node.
+
+    `news` is the replica's status that has not been reported yet. `asked` is the number of the last
+    `send_last_changes` request that has completed or failed. `too_early` counts the checkpoints
+    taken before a change of the VM's volumes had reached the guest.
     """
 
     news: StandbyRecord | None = None
@@ -65,7 +71,7 @@ class _Holder:
 
 
 class Protector:
-    """Works until closed. `ring` wakes it."""
+    """Replicates one VM until closed. `ring` wakes its loop."""
 
     def __init__(
         self,
@@ -91,11 +97,11 @@ class Protector:
         self._task = spawn(self._run(), name=f"copies of {uuid}", on_failure=on_failure)
 
     def ring(self) -> None:
-        """Something may have changed: look again."""
+        """Wake the loop, because something may have changed."""
         self._bell.set()
 
     async def send_last_changes(self) -> None:
-        """Return when each holder has a checkpoint from after this call, or cannot get one."""
+        """Wait until each replica node has a checkpoint newer than this call, or cannot get one."""
         self._asked += 1
         done = asyncio.Event()
         self._waiting.append((self._asked, done))
@@ -103,7 +109,7 @@ class Protector:
         await done.wait()
 
     async def close(self) -> None:
-        """Stop; the holders keep what they have got."""
+        """Stop replicating. The replica nodes keep the data that they have received."""
         self._task.cancel()
         await asyncio.wait([self._task])
         await self._drop(set(self._holders))
@@ -112,7 +118,7 @@ class Protector:
     async def _run(self) -> None:
         failures = 0
         while True:
-            self._bell.clear()  # before the look, so that no ring is lost
+            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
                 wake = await self._look()
                 failures = 0
@@ -125,7 +131,7 @@ class Protector:
                     await self._bell.wait()
 
     async def _look(self) -> float:
-        """Do what is due; when to look again."""
+        """Do the work that is due, and return the loop time of the next pass."""
         state = self._ports.vms.state()
         vm = state.vms.get(self._uuid)
         if vm is None or vm.node != self._ports.vms.node or plan.is_left_alone(state, vm):
@@ -133,7 +139,7 @@ class Protector:
             self._release(self._asked)
             return math.inf
         size = await in_thread(partial(_allocated, self._files(vm))) if _unsized(vm) else 0
-        size = max(size, 0, *(one.size_bytes for one in vm.kept_standbys))
+        size = max(size, 0, *(replica.size_bytes for replica in vm.kept_standbys))
         nodes = holders(self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms())
         if known_damage(vm) and vm.spec.protect.copies:
             # No other node could get a replica now, so even a damaged one is worth keeping.
@@ -143,7 +149,7 @@ class Protector:
             self._holders.setdefault(node, _Holder())
         wake = self._begin_due(vm)
         if not nodes:
-            await self._end_chains(vm, nodes)  # first: afterwards nobody looks at this VM any more
+            await self._end_chains(vm, nodes)  # First: the report ends this protector.
         wake = min(wake, await self._report(vm, [self._newest(vm, node, size) for node in nodes]))
         await self._end_chains(vm, nodes)
         return wake
@@ -153,52 +159,54 @@ class Protector:
         return news or vm.standby_on(node) or StandbyRecord(node=node, size_bytes=size_bytes)
 
     def _begin_due(self, vm: VmRecord) -> float:
-        """Begin to renew the copies whose time has come; when that of another one will."""
+        """Start the replica updates that are due, and return the loop time when the next is due."""
         now, wake, every = self._now(), math.inf, vm.spec.protect.every_seconds
         if every != self._every:
             self._tick, self._every = now, every
         elif now >= self._tick + every:
-            # On the beat, unless that was left for long.
+            # Keep a fixed rhythm, unless a complete interval was missed.
             self._tick = self._tick + every if now < self._tick + 2 * every else now
         for node, holder in self._holders.items():
             if vm.standby_on(node) is None:
-                continue  # it would not let this node in yet
-            one = self._newest(vm, node)
-            if plan.is_held_back(self._ports.vms.state(), vm, one):
+                continue  # The node refuses transfers until the state lists its replica.
+            replica = self._newest(vm, node)
+            if plan.is_held_back(self._ports.vms.state(), vm, replica):
                 holder.asked = self._asked
                 continue
             if silent_since(self._ports.vms.state(), node):
-                holder.asked = self._asked  # no stop waits for it
+                holder.asked = self._asked  # A stop does not wait for an unreachable node.
             wake = min(wake, self._tick + every)
             if holder.task is not None:
                 continue
             occasion = (*(plan.occasion(vm) if vm.settled else holder.occasion[:-1]), self._asked)
-            lost = not one.is_whole and not holder.failures
+            lost = not replica.is_whole and not holder.failures
             if occasion != holder.occasion:
                 holder.too_early = 0
             if lost or holder.is_due(now, self._tick, occasion):
                 holder.tick, holder.occasion, holder.retry_at = self._tick, occasion, math.inf
-                work = self._renew(vm, holder, one, self._asked)
+                work = self._renew(vm, holder, replica, self._asked)
                 holder.task = spawn(work, name=f"copy on {node}", on_failure=self._on_failure)
             wake = min(wake, holder.retry_at)
         return wake
 
-    async def _renew(self, vm: VmRecord, holder: _Holder, one: StandbyRecord, asked: int) -> None:
+    async def _renew(
+        self, vm: VmRecord, holder: _Holder, replica: StandbyRecord, asked: int
+    ) -> None:
         ports, wire = self._ports, None
 
         def heard(point: Point | None, size_bytes: int) -> None:
-            nonlocal one
-            one = _with_point(one, point, size_bytes)
+            nonlocal replica
+            replica = _with_point(replica, point, size_bytes)
 
         try:
-            async with self._places(one):
+            async with self._places(replica):
                 seen = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
-                async with ports.ways.connect(one.node, vm.uuid, vm.permit_epoch) as connection:
-                    wire = Wire(connection, one.node)
+                async with ports.ways.connect(replica.node, vm.uuid, vm.permit_epoch) as connection:
+                    wire = Wire(connection, replica.node)
                     note = await send(wire, ports.vms.backend, vm, now_ms=ports.now_ms, heard=heard)
-            has_all = one.volumes == plan.volumes_of(ports.vms.state(), vm)
+            has_all = replica.volumes == plan.volumes_of(ports.vms.state(), vm)
             rests = has_all and seen is not None and is_off(seen)
-            one = replace(one, error=note, at_rest=vm.rest if rests else "")
+            replica = replace(replica, error=note, at_rest=vm.rest if rests else "")
             if not has_all and holder.too_early < _EARLY_MAX:
                 holder.too_early += 1
                 holder.retry_at = self._now() + plan.retry_seconds(holder.too_early)
@@ -210,20 +218,22 @@ class Protector:
                 holder.failures = 1
             holder.retry_at = self._now() + plan.retry_seconds(holder.failures)
             if not gave_way or holder.failures >= _CONFLICTS_UNTOLD:
-                why = plan.error_after(one, error.message)[:_ERROR_LENGTH]
-                if why != one.error:
-                    _log.warning("a copy is late", vm=vm.name, node=one.node, error=error.message)
-                one = replace(one, error=why)
+                why = plan.error_after(replica, error.message)[:_ERROR_LENGTH]
+                if why != replica.error:
+                    _log.warning(
+                        "a copy is late", vm=vm.name, node=replica.node, error=error.message
+                    )
+                replica = replace(replica, error=why)
                 holder.asked = max(holder.asked, asked)
         finally:
             holder.task = None
             self.ring()
-        holder.news = one
+        holder.news = replica
         ports.sent(0 if wire is None else wire.sent_bytes, not holder.failures)
 
     async def _report(self, vm: VmRecord, standbys: list[StandbyRecord]) -> float:
-        """Tell the cluster what is due; when more will be."""
-        served = min((one.asked for one in self._holders.values()), default=self._asked)
+        """Report the replicas' status if a report is due, and return when the next is due."""
+        served = min((target.asked for target in self._holders.values()), default=self._asked)
         if set(standbys) != set(vm.kept_standbys):
             is_last = any(asked <= served for asked, _ in self._waiting)
             if not is_last and not plan.cannot_wait(vm.kept_standbys, standbys):
@@ -231,13 +241,13 @@ class Protector:
                 if self._told_tick == self._tick:
                     return self._tick + every
                 gathered = self._tick + min(every / 2, GATHER_SECONDS)
-                if self._now() < gathered and any(one.task for one in self._holders.values()):
+                if self._now() < gathered and any(target.task for target in self._holders.values()):
                     return gathered
             try:
                 await self._propose(vm, standbys)
             finally:
                 self._release(served)
-            if any(one.is_whole or one.error for one in standbys):
+            if any(replica.is_whole or replica.error for replica in standbys):
                 self._told_tick = self._tick
         for holder in self._holders.values():
             if holder.news in standbys:
@@ -259,7 +269,7 @@ class Protector:
         for asked, done in self._waiting:
             if asked <= served:
                 done.set()
-        self._waiting = [one for one in self._waiting if not one[1].is_set()]
+        self._waiting = [waiter for waiter in self._waiting if not waiter[1].is_set()]
 
     async def _drop(self, nodes: set[str]) -> None:
         tasks = [task for node in nodes if (task := self._holders.pop(node).task) is not None]
@@ -268,9 +278,11 @@ class Protector:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _end_chains(self, vm: VmRecord, nodes: tuple[str, ...]) -> None:
-        """Those of nodes that are no holders: each costs the guest a bitmap."""
+        """End the checkpoint chains of former replica nodes. Each costs the guest a dirty
+        bitmap.
+        """
         backend, wanted = self._ports.vms.backend, set(map(chain_for, nodes))
-        if wanted == self._chains or any(one.task for one in self._holders.values()):
+        if wanted == self._chains or any(target.task for target in self._holders.values()):
             return
         if known_damage(vm):
             return  # removing a bitmap would write to the damaged file
@@ -283,35 +295,39 @@ class Protector:
     def _files(self, vm: VmRecord) -> list[Path]:
         ports = self._ports.vms
         volumes = (ports.state().volumes.get(disk.volume) for disk in vm.spec.disks)
-        paths = (ports.volumes.disk(one, read_only=True).path for one in volumes if one is not None)
+        paths = (
+            ports.volumes.disk(volume, read_only=True).path
+            for volume in volumes
+            if volume is not None
+        )
         return [ports.files(vm.uuid).disk, *map(Path, paths)]
 
 
-def _with_point(one: StandbyRecord, point: Point | None, size_bytes: int) -> StandbyRecord:
-    """A copy as its holder says that it is."""
+def _with_point(replica: StandbyRecord, point: Point | None, size_bytes: int) -> StandbyRecord:
+    """Return the replica's record, updated with the checkpoint that its node reports."""
     if point is None:
-        return StandbyRecord(node=one.node, size_bytes=one.size_bytes, error=one.error)
-    if point.checkpoint == one.checkpoint:
-        return one
+        return StandbyRecord(node=replica.node, size_bytes=replica.size_bytes, error=replica.error)
+    if point.checkpoint == replica.checkpoint:
+        return replica
     return StandbyRecord(
-        node=one.node,
+        node=replica.node,
         checkpoint=point.checkpoint,
         taken_at_ms=point.taken_at_ms,
         epoch=point.epoch,
         size_bytes=size_bytes,
         volumes=point.volumes,
-        error=one.error,
+        error=replica.error,
     )
 
 
 def _unsized(vm: VmRecord) -> bool:
-    """Whether no copy tells how large one is."""
-    return not any(one.is_whole for one in vm.kept_standbys)
+    """Return whether the VM has no complete replica from which to take the size."""
+    return not any(replica.is_whole for replica in vm.kept_standbys)
 
 
 def _allocated(paths: list[Path]) -> int:
     total = 0
     for path in paths:
-        with suppress(OSError):  # the checkpoint will say what is wrong
+        with suppress(OSError):  # Taking the checkpoint reports the error.
             total += path.stat().st_blocks * 512
     return total

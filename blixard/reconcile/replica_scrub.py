@@ -21,15 +21,17 @@ from blixard.standby.health import Health
 
 SLICE_BYTES = 64 << 20
 BUSY_SECONDS = 2.0
-"""When to try again while a transfer has the replica."""
+"""The retry interval while a transfer is using the replica."""
 RETRY_SECONDS = 600.0
-"""When to try again after a check that could not run, and to look for new replicas."""
+"""The retry interval after a check that could not run, and the interval for finding new
+replicas.
+"""
 
 _log = structlog.get_logger(__name__)
 
 
 def due_at(health: Health, now: float, interval_seconds: float) -> float:
-    """When a replica is scrubbed next, in Unix seconds. An interval of 0 means only on request."""
+    """Return when a replica is scrubbed next, in Unix seconds. Interval 0 means only on request."""
     if health.position is not None or not health.verified_at or health.verified_at > now:
         return now
     return health.verified_at + interval_seconds if interval_seconds else math.inf
@@ -48,7 +50,7 @@ class ReplicaScrub:
         self._postponed: dict[str, float] = {}
 
     def ring(self, uuid: str) -> None:
-        """A transfer has ended, which may have made its replica due."""
+        """Wake the scrubber after a transfer, which may have made the replica due."""
         self._idle_until.pop(uuid, None)
         self._bell.set()
 

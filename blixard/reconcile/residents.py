@@ -1,6 +1,6 @@
-"""The VMs of one node as a loop has last seen them, and what has happened to them since. Pure.
+"""Tracks a node's VMs for a control loop, and lists the changes since the last pass. Pure.
 
-Most changes of the state are about one VM of hundreds, and take no look at the others.
+Most state changes affect one VM out of hundreds, so the other VMs are not scanned.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from blixard.state.cluster import ClusterState
 
 
 class Change(NamedTuple):
-    """`old` is None for a VM that has come, `new` for one that has gone."""
+    """A change to one VM. `old` is None if the VM was added, and `new` is None if it was
+    removed.
+    """
 
     uuid: str
     old: VmRecord | None
@@ -21,7 +23,7 @@ class Change(NamedTuple):
 
 
 class Residents:
-    """`vms` are those of the node for which `chosen` holds, by UUID."""
+    """Holds, in `vms` by UUID, the node's VMs for which `chosen` returns True."""
 
     def __init__(self, node: str, chosen: Callable[[VmRecord], bool] = lambda vm: True) -> None:
         self.vms: dict[str, VmRecord] = {}
@@ -30,7 +32,7 @@ class Residents:
         self._table: object = None
 
     def catch_up(self, state: ClusterState) -> list[Change]:
-        """Bring `vms` to this state, and say what that has changed."""
+        """Update `vms` from `state` and return the changes."""
         written = state.vm_writes.between(self._table, state.vms)
         if written is None:
             written = (*self.vms, *state.residents.get(self._node, ()))

@@ -1,4 +1,4 @@
-"""The first step of a VM that comes from a backup: its files take their places."""
+"""The first step of a VM that is restored from a backup: moving its staged files into place."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from blixard.vm.staging import Staging
 
 
 async def take_files(ports: Ports, record: VmRecord) -> None:
-    """Replace what the VM has, and take note of it; after a crash it is simply done again.
+    """Replace the VM's files and propose `VmRestored`. Safe to repeat after a crash.
 
-    :raises BlixardError: FAILED_PRECONDITION where the new files are gone; the old ones stay then.
+    :raises BlixardError: FAILED_PRECONDITION if the staged files are gone. The old files then stay.
     """
     how, files = record.restoring, ports.files(record.uuid)
     assert how is not UNSET
@@ -27,10 +27,10 @@ async def take_files(ports: Ports, record: VmRecord) -> None:
         if await in_thread(staging.is_waiting):
             await ports.backend.undefine(record.uuid, str(files.directory))
             await in_thread(partial(staging.hand_over, files))
-        whole = await in_thread(partial(staging.was_handed_over, files))
+        complete = await in_thread(partial(staging.was_handed_over, files))
     except OSError as error:
         raise translate_os_error(error, "putting the restored files in place") from error
-    if not whole and not record.deleting:
+    if not complete and not record.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the restored files in {staging.files.directory} are gone: delete {record.name}, and "

@@ -1,8 +1,9 @@
-"""Taking a VM back to a snapshot: two orders, so that it is done once.
+"""Reverts a VM to a snapshot exactly once, using two power generations.
 
-First the domain is given a note of the order, and that is reported. The revert then replaces the
-definition, and the note with it. Whoever comes after a crash and finds the first order reported
-knows by the note what is left to do, and does not take away what the guest has done since.
+First the worker marks the domain with the request's generation and reports that. The revert then
+replaces the definition, which removes the mark. After a crash, if the first generation is reported,
+the mark shows whether the revert has happened. The revert is therefore never repeated, which would
+discard the guest's work since.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from blixard.vm.backend import Backend, Observation
 
 
 def plan_revert(record: VmRecord, seen: Observation | None) -> Plan | None:
-    """The next step of a revert under way; None where something else is to be done. Pure.
+    """Return the next step of a pending revert, or None if normal planning applies. Pure.
 
-    A guest whose memory was not in the snapshot is off after the revert itself; what follows is
-    as for any other order: its present definition, its disk's present size, a start.
+    If the snapshot has no memory, the guest is off after the revert. Normal planning then applies
+    the current definition and disk size, and starts the guest.
     """
     order = record.reverting_to
     if order is None or seen is None or record.deleting:
@@ -28,7 +29,7 @@ def plan_revert(record: VmRecord, seen: Observation | None) -> Plan | None:
     bears_note = seen.reverting == record.power_generation
     if record.report.power_generation < record.power_generation - 1:
         if not bears_note and not seen.revision:
-            return None  # somebody undefined it: there is nothing to note it at yet
+            return None  # The domain was undefined externally, so it cannot be marked yet.
         return Plan(step=Step.NOTE_REVERT if bears_note else Step.MARK_REVERT)
     if bears_note:
         return Plan(step=Step.REVERT)
@@ -40,7 +41,7 @@ def plan_revert(record: VmRecord, seen: Observation | None) -> Plan | None:
 
 
 def is_back(record: VmRecord, seen: Observation | None) -> bool:
-    """Whether the domain is back at its snapshot, and that is not reported yet. Pure."""
+    """Return whether the domain has been reverted but that is not reported yet. Pure."""
     return (
         record.reverting_to is not None
         and seen is not None
@@ -50,7 +51,7 @@ def is_back(record: VmRecord, seen: Observation | None) -> bool:
 
 
 async def take(step: Step, backend: Backend, record: VmRecord, order: RevertOrder) -> None:
-    """MARK_REVERT or REVERT."""
+    """Execute the step MARK_REVERT or REVERT."""
     if step is Step.MARK_REVERT:
         await backend.revert_note(record.uuid, record.power_generation)
         return
@@ -61,7 +62,7 @@ async def take(step: Step, backend: Backend, record: VmRecord, order: RevertOrde
 
 
 def noted(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
-    """What to report once the domain bears the note: what the console says from now on counts."""
+    """Return the report for a marked domain. The new boot's console output begins at the offset."""
     first = replace(
         report(record, seen, done=False),
         power_generation=record.power_generation - 1,
@@ -71,7 +72,9 @@ def noted(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
 
 
 def reverted(record: VmRecord, seen: Observation) -> VmReport:
-    """What to report of a guest whose memory was restored: it was started from an older config."""
+    """Return the report for a guest whose memory was restored, with the snapshot's boot
+    revision.
+    """
     order = record.reverting_to
     done = report(record, seen, done=True)
     if order is None or is_off(seen):
@@ -80,7 +83,7 @@ def reverted(record: VmRecord, seen: Observation) -> VmReport:
 
 
 def gave_up(record: VmRecord, message: str) -> VmReport:
-    """What to report where the revert cannot be done: the VM is what it is, and says why."""
+    """Return the report for a revert that failed: the VM's state is unchanged, with the reason."""
     return replace(record.report, power_generation=record.power_generation, message=message)
 
 

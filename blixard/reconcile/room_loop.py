@@ -1,6 +1,6 @@
-"""Each node tells the cluster how much of its disk is free, where that has changed noticeably.
+"""Reports a node's free disk space to the cluster whenever it has changed noticeably.
 
-Copies of images that may go count as free: they make room for whatever comes.
+Evictable image replicas count as free space, because they are removed when space is needed.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ from blixard.vm.layout import Layout
 _log = structlog.get_logger(__name__)
 
 LOOK_SECONDS = 60.0
-"""How often to look: guests write without a word."""
+"""The maximum interval between measurements. Guests' writes cause no event."""
 LEAST_SECONDS = 2.0
-"""No sooner than that: files often come for several VMs."""
+"""The minimum interval between measurements. Files often arrive for several VMs at once."""
 NOTICEABLE_PER_MILLE = 10
-"""A change of so much of the disk is told."""
+"""The smallest change that is reported, in thousandths of the disk's size."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class RoomPorts:
-    """This node, the state, its images, and its data directory."""
+    """The dependencies of `RoomLoop`. `files` is the node's data directory."""
 
     node: str
     state: Callable[[], ClusterState]
@@ -53,29 +53,29 @@ class RoomPorts:
 
 
 def due(state: ClusterState, now: RoomRecord) -> ReportRoom | None:
-    """What there is to tell of a node's disk; None where the state has it about right."""
-    said = state.rooms.get(now.node)
+    """Return the report to propose, or None if the recorded values are close enough."""
+    recorded = state.rooms.get(now.node)
     if state.level < PLACEMENT_LEVEL:
         return None
     if state.level < INTEGRITY_LEVEL:
         now = replace(now, replica_disk=UNSET)
     if (
-        said is not None
-        and _is_close((said.disk_mib, said.free_mib), (now.disk_mib, now.free_mib))
-        and _is_close(said.replica_disk or (0, 0), now.replica_disk or (0, 0))
+        recorded is not None
+        and _is_close((recorded.disk_mib, recorded.free_mib), (now.disk_mib, now.free_mib))
+        and _is_close(recorded.replica_disk or (0, 0), now.replica_disk or (0, 0))
     ):
         return None
     return ReportRoom(room=now)
 
 
 def _is_close(said: tuple[int, int], now: tuple[int, int]) -> bool:
-    """Both are the size and the free space of a disk."""
+    """Return whether two (size, free space) pairs are close enough to need no report."""
     changed = abs(said[1] - now[1])
     return said == now or (said[0] == now[0] and changed * 1000 < now[0] * NOTICEABLE_PER_MILLE)
 
 
 def replica_disk(data: Path) -> tuple[int, int] | UnsetType:
-    """As RoomRecord.replica_disk, for this data directory."""
+    """Return the value of `RoomRecord.replica_disk` for this data directory."""
     directory = Layout(data).standby
     if not directory.exists() or directory.stat().st_dev == data.stat().st_dev:
         return UNSET
@@ -84,9 +84,10 @@ def replica_disk(data: Path) -> tuple[int, int] | UnsetType:
 
 
 def measured(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
-    """The disk of these directories; of two, the one with less room.
+    """Measure the disk of the two directories. If they are on two disks, use the one with less
+    free.
 
-    :param spare: so many bytes of the images may go.
+    :param spare: the bytes of evictable images.
     """
     disks: dict[int, tuple[int, int]] = {}
     for directory, may_go in ((files, 0), (images, spare)):
@@ -98,7 +99,7 @@ def measured(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
 
 
 class RoomLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: RoomPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -106,11 +107,13 @@ class RoomLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin; the engine must have started, and the image store be open."""
+        """Start the loop. The consensus engine must have started and the image store must be
+        open.
+        """
         self._task = spawn(self._run(), name="room", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop; the next start looks anew."""
+        """Stop the loop."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
@@ -129,15 +132,17 @@ class RoomLoop:
                     goes_on = await self._change(here, level)
 
     def _here(self) -> frozenset[str]:
-        """The VMs that have all of their files here: what is on its way the state counts itself."""
+        """Return the VMs whose files are all on this node. The state accounts for incoming
+        files.
+        """
         state, node = self._ports.state(), self._ports.node
         vms, load = state.residents.get(node), state.loads.get(node, NOTHING)
         return frozenset(vms or ()) - set(load.awaited)
 
     async def _change(self, before: frozenset[str], level: int) -> bool:
-        """Wait until files of VMs have come or gone, or an upgrade lets room be told at last.
+        """Wait until VM files have arrived or left, or an upgrade has enabled the reports.
 
-        False where the node stops.
+        Return False if the node is stopping.
         """
         async for _ in self._ports.watch(self._minded):
             if level < PLACEMENT_LEVEL <= self._ports.state().level or self._here() != before:
@@ -151,13 +156,13 @@ class RoomLoop:
     async def _look(self) -> None:
         ports = self._ports
         stored: Mapping[str, int] = {
-            one.sha256: one.allocated_bytes for one in await ports.images.list()
+            image.sha256: image.allocated_bytes for image in await ports.images.list()
         }
         state = ports.state()
-        # Apart from the loop: it looks at all VMs of the node for each image.
+        # Runs in a thread, because it goes through all VMs of the node for each image.
         spare = await asyncio.to_thread(spare_bytes, state, ports.node, stored)
         room = await in_thread(lambda: measured(ports.node, ports.files, ports.images.root, spare))
-        with suppress(OSError):  # a failed replica disk must not hide the room for VMs
+        with suppress(OSError):  # A failed replica disk must not block the report.
             room = replace(room, replica_disk=await in_thread(lambda: replica_disk(ports.files)))
         if body := due(ports.state(), room):
             await ports.propose(body)

@@ -1,7 +1,7 @@
-"""Each node takes the backups that schedules want of its own VMs, a few at a time.
+"""Takes the scheduled backups of this node's VMs, a few at a time.
 
-An attempt is in the replicated state before it begins. So whoever has the VM after a crash or a
-move finds it, looks whether its backup is there, and says how it went.
+Each attempt is recorded in the replicated state before it begins. After a crash or a migration, the
+VM's node finds the open attempt, checks whether its backup exists, and records the result.
 """
 
 from __future__ import annotations
@@ -29,24 +29,24 @@ from blixard.state.schedules import run_of
 _log = structlog.get_logger(__name__)
 
 LOOK_SECONDS = 30.0
-"""No later than that: nobody says that a clock was set."""
+"""The maximum interval between passes. No event announces that a clock was set."""
 LEAST_SECONDS = 0.2
-"""No sooner than that: the state may change a thousand times a second."""
+"""The minimum interval between passes. The state may change a thousand times a second."""
 REST = 20
-"""And so many times as long as a look took, which grows with the node's VMs."""
+"""The loop also pauses for this multiple of a pass's duration, which grows with the node's VMs."""
 AGAIN_SECONDS = 2.0
-"""After a proposal that was not carried out."""
+"""The delay after a proposal that failed."""
 
 
 class Backups(Protocol):
-    """What a schedule does with one VM of this node, by its UUID. All raise BlixardError."""
+    """The backup actions of a schedule for one local VM, given by UUID. All raise BlixardError."""
 
     async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
-        """Take the backup with that id; warnings."""
+        """Take the backup with that ID and return any warnings."""
         ...
 
     async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
-        """Whether that backup is in the store."""
+        """Return whether the backup is in the store."""
         ...
 
     async def prune(self, name: str, uuid: str) -> None:
@@ -56,7 +56,7 @@ class Backups(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class SchedulePorts:
-    """This node, the state, the time, and how many backups it takes `at_once`."""
+    """The dependencies of `ScheduleLoop`. `at_once` limits the number of concurrent backups."""
 
     node: str
     state: Callable[[], ClusterState]
@@ -69,7 +69,10 @@ class SchedulePorts:
 
 @contextmanager
 def _defects_told() -> Iterator[None]:
-    """As in a call: what lies in a store is no reason to end the daemon, again and again."""
+    """Turn an unexpected exception into INTERNAL, as an API call does.
+
+    Bad data in a backup store must not crash the daemon on every attempt.
+    """
     try:
         yield
     except BlixardError:
@@ -80,7 +83,7 @@ def _defects_told() -> Iterator[None]:
 
 
 class ScheduleLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(
         self, ports: SchedulePorts, *, on_failure: Callable[[BaseException], None]
@@ -92,12 +95,12 @@ class ScheduleLoop:
         self._busy: dict[str, asyncio.Task[None]] = {}
 
     def start(self) -> None:
-        """Begin; the engine must have started, and the backend be open."""
+        """Start the loop. The consensus engine must have started and the backend must be open."""
         for work in (self._watch(), self._run()):
             self._tasks.append(spawn(work, name="schedules", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Break off what is under way; the next start takes it again."""
+        """Cancel the running backups. The daemon's next start retries them."""
         tasks = {*self._tasks, *self._busy.values()}
         for task in tasks:
             task.cancel()
@@ -122,7 +125,7 @@ class ScheduleLoop:
                     await self._news.wait()
 
     def _look(self) -> float:
-        """Begin what is due; in how many seconds to look again."""
+        """Start the backups that are due, and return the seconds until the next pass."""
         ports, state, now_ms = self._ports, self._ports.state(), self._ports.now_ms()
         for vm in state.vms_on(ports.node):
             for run in state.runs.get(vm.uuid, ()):
@@ -169,14 +172,14 @@ class ScheduleLoop:
             await self._end(run, backup, *warnings, await self._pruned(schedule, uuid))
 
     async def _conclude(self, run: RunRecord) -> None:
-        """An attempt that nobody is making any more."""
+        """Record the result of an open attempt that no task is running any more."""
         state = self._ports.state()
         if (schedule := state.schedules.get(run.schedule)) is None:
             return
-        backup, there = scheduled_backup_id(state.cluster_id, schedule, run), False
-        with suppress(BlixardError), _defects_told():  # the next attempt says what is wrong
-            there = await self._ports.backups.has(schedule, run.uuid, backup)
-        if there:
+        backup, exists = scheduled_backup_id(state.cluster_id, schedule, run), False
+        with suppress(BlixardError), _defects_told():  # The next attempt reports the error.
+            exists = await self._ports.backups.has(schedule, run.uuid, backup)
+        if exists:
             await self._end(run, backup, await self._pruned(schedule, run.uuid))
         elif run.node == self._ports.node:
             await self._end(run, "", f"blixardd on {run.node} was stopped or cut off meanwhile")
@@ -184,7 +187,7 @@ class ScheduleLoop:
             await self._end(run, "", f"the VM left {run.node} meanwhile")
 
     async def _pruned(self, schedule: ScheduleRecord, uuid: str) -> str:
-        """What went wrong with it, or ''."""
+        """Remove expired backups. Return an error message, or '' on success."""
         try:
             with _defects_told():
                 await self._ports.backups.prune(schedule.name, uuid)
@@ -192,8 +195,8 @@ class ScheduleLoop:
             return f"when older backups were to be removed: {error.message}"
         return ""
 
-    async def _end(self, run: RunRecord, backup: str, *said: str) -> None:
-        message = "; ".join(filter(None, said))[:MESSAGE_MAX]
+    async def _end(self, run: RunRecord, backup: str, *messages: str) -> None:
+        message = "; ".join(filter(None, messages))[:MESSAGE_MAX]
         about = {"schedule": run.schedule, "vm": run.uuid, "message": message}
         if backup:
             _log.info("a scheduled backup is taken", backup=backup, **about)
@@ -210,7 +213,7 @@ class ScheduleLoop:
         )
 
     async def _told(self, body: BeginRun | EndRun) -> bool:
-        """Whether it was carried out. If not, a later look at the state says what is left to do."""
+        """Propose a command and return whether it was applied. If not, a later pass recovers."""
         try:
             return (await self._ports.propose(body)).code is None
         except BlixardError as error:

@@ -1,4 +1,4 @@
-"""Switching a guest off for its move, as its VM's stop would, but never by force."""
+"""Shuts a guest down for a migration, like a normal stop but never by force."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ async def shut_down(
     forced: Callable[[], bool],
     changed: asyncio.Event,
 ) -> bool:
-    """Press the power button until the guest is off; False where it does not heed that.
+    """Press the power button until the guest is off. Return False if it does not shut down.
 
-    A button that was pressed cannot be let go: where the guest is to stay on after all, the end of
-    this is waited for too, so that whoever asked can start it again.
+    A button press cannot be undone. Even if the guest should stay on after all, this function waits
+    for the shutdown, so that the caller can start the guest again.
 
-    :param patience: seconds to wait at most.
-    :param wanted: whether the guest still is to be off.
-    :param forced: whether a forced stop is pending, which must not wait for the guest.
-    :param changed: set when something has happened to it.
+    :param patience: the maximum number of seconds to wait.
+    :param wanted: returns whether the guest should still be shut down.
+    :param forced: returns whether a forced stop is pending, which must not wait for the guest.
+    :param changed: set when the hypervisor reports an event for the guest.
     """
     now, pressed = time.monotonic, float("-inf")
     until = now() + patience

@@ -1,7 +1,8 @@
-"""The leader notes which nodes do not answer, so that nobody takes old news of their VMs for new.
+"""Failure detection: the leader marks unreachable nodes, so that their VMs' status shows as stale.
 
-It runs on every node and works where that leads. Members of the log are heard by it; agents, and
-whoever it does not hear, are asked. A new leader begins to count anew.
+The loop runs on every node and acts only on the leader. Raft traffic shows that voters and learners
+are alive. Agents, and nodes without recent Raft traffic, are probed. A new leader restarts the
+timers.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ from blixard.state.silence import silent_since
 _log = structlog.get_logger(__name__)
 
 LOOK_SECONDS = 5.0
-"""How often to look: nobody announces that a node fell silent."""
+"""The probe interval."""
 SILENT_SECONDS = 20.0
-"""After how long it is noted: a daemon that is only restarted is back before."""
+"""How long a node must be unreachable before it is marked. A daemon restart takes less time."""
 ASKED_AT_ONCE = 16
 
 
 @dataclass(frozen=True, kw_only=True)
 class SilencePorts:
-    """This node, the state, the log's members. `answers` asks another node whether it is there."""
+    """The dependencies of `SilenceLoop`. `answers` probes whether another node is reachable."""
 
     node: str
     state: Callable[[], ClusterState]
@@ -43,14 +44,14 @@ class SilencePorts:
 def due(
     state: ClusterState, node: str, unheard: dict[str, float], heard: Iterable[str], now: float
 ) -> tuple[NoteSilence, ...]:
-    """What there is to note now; `unheard` is brought up to date.
+    """Return the liveness changes to propose, and update `unheard` in place.
 
-    :param node: the one that leads.
-    :param unheard: since when each of the others was not heard.
-    :param heard: those that were heard or have answered just now.
+    :param node: the leader.
+    :param unheard: since when each of the other nodes has been unreachable.
+    :param heard: the nodes that have just sent Raft traffic or answered a probe.
     """
     answering = {node, *heard}
-    for name in [one for one in unheard if one in answering or one not in state.nodes]:
+    for name in [peer for peer in unheard if peer in answering or peer not in state.nodes]:
         del unheard[name]
     notes = []
     for name in sorted(state.nodes):
@@ -64,7 +65,7 @@ def due(
 
 
 class SilenceLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: SilencePorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -74,11 +75,11 @@ class SilenceLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin; the engine must have started."""
+        """Start the loop. The consensus engine must have started."""
         self._task = spawn(self._run(), name="silence", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop; whoever leads next goes on."""
+        """Stop the loop. The next leader continues."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})

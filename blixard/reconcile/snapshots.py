@@ -1,8 +1,8 @@
-"""Snapshots of one VM: what to do next about them, and doing it.
+"""Plans and executes the snapshot work for one VM.
 
-As with power, one step at a time: what the hypervisor has says how far an interrupted step
-came. A snapshot that is recorded as being taken and is there was taken; one that is recorded as
-being removed and is not there is gone.
+The worker takes one step at a time, and the hypervisor's snapshot list shows how far an interrupted
+step got. A snapshot that is recorded as CREATING and exists was taken. A snapshot that is recorded
+as DELETING and does not exist was removed.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from blixard.vm.snapshots import SeenSnapshot
 _log = structlog.get_logger(__name__)
 
 PASSING = frozenset({Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED})
-"""What may pass by itself and is tried again."""
+"""The error codes that are transient and are retried."""
 
 _AT_REST = {DomainState.RUNNING, DomainState.PAUSED, DomainState.STOPPED, DomainState.FAILED}
 
 
 class Work(StrEnum):
-    """What to do next about a snapshot."""
+    """The next action for a snapshot."""
 
     TAKE = "take"
     REMOVE = "remove"
@@ -43,7 +43,7 @@ class Work(StrEnum):
 
 
 class Task(Value, frozen=True):
-    """A snapshot and what to do about it; `there` is how the hypervisor has it."""
+    """A snapshot and its next action. `there` is the snapshot as the hypervisor reports it."""
 
     work: Work
     snapshot: SnapshotRecord
@@ -51,8 +51,8 @@ class Task(Value, frozen=True):
 
 
 def next_task(record: VmRecord, seen: Observation, there: Iterable[SeenSnapshot]) -> Task | None:
-    """The next thing to do about a VM's snapshots; None where there is nothing, or not yet."""
-    found = {one.name: one for one in there}
+    """Return the next task for a VM's snapshots, or None if there is nothing to do now."""
+    found = {existing.name: existing for existing in there}
     for snapshot in record.kept_snapshots:
         work = _work(record, seen, snapshot, snapshot.name in found)
         if work is not None:
@@ -76,13 +76,13 @@ def _work(
 
 
 def due_when_settled(record: VmRecord) -> bool:
-    """Whether a snapshot waits for the power order that is about to be reported carried out."""
-    creating = (one.state is SnapshotState.CREATING for one in record.kept_snapshots)
+    """Return whether a snapshot waits for the power change that is about to be reported as done."""
+    creating = (snapshot.state is SnapshotState.CREATING for snapshot in record.kept_snapshots)
     return not record.settled and any(creating)
 
 
 def ready(record: VmRecord, task: Task, seen: Observation) -> SnapshotRecord:
-    """What to record of a snapshot that was taken."""
+    """Return the record for a snapshot that was taken."""
     assert task.there is not None
     power = task.there.power
     return replace(
@@ -96,22 +96,23 @@ def ready(record: VmRecord, task: Task, seen: Observation) -> SnapshotRecord:
 
 
 class Snapshots:
-    """The snapshots of the VM of one worker."""
+    """Manages the snapshots of one worker's VM."""
 
     def __init__(self, uuid: str, ports: Ports) -> None:
         self._uuid = uuid
         self._ports = ports
 
     async def work(self, record: VmRecord, seen: Observation | None, step: Step) -> bool:
-        """Do the next thing about the snapshots, unless `step` comes first; whether there was one.
+        """Execute the next snapshot task, unless `step` has priority. Return whether there was one.
 
-        :raises BlixardError: for what may pass by itself. The rest becomes the snapshot's record.
+        :raises BlixardError: for transient errors. Other errors are stored in the snapshot's
+            record.
         """
         first = {Step.DEFINE, Step.REMOVE}
         if not record.kept_snapshots or record.deleting or seen is None or step in first:
             return False
-        there = await self._ports.backend.snapshots(self._uuid)
-        task = next_task(record, seen, there)
+        observed = await self._ports.backend.snapshots(self._uuid)
+        task = next_task(record, seen, observed)
         if task is None:
             return False
         name = task.snapshot.name
@@ -140,13 +141,13 @@ class Snapshots:
             except BlixardError as error:
                 if error.code in PASSING:
                     raise
-                # One that cannot be removed is there still.
+                # A snapshot that cannot be removed still exists.
                 state = SnapshotState.FAILED if taking else SnapshotState.READY
                 _log.error("snapshot step failed", snapshot=snapshot.name, error=str(error))
                 await self._report(snapshot, _failed(snapshot, state, error))
 
     async def give_up(self, record: VmRecord, seen: Observation | None) -> None:
-        """End what waits for a VM that cannot be brought to where it could be done."""
+        """End the pending snapshot work of a VM that the worker has given up on."""
         why = record.report.message or "it could not be brought to its order"
         error = BlixardError(Code.FAILED_PRECONDITION, f"VM {record.name}: {why}")
         for snapshot in record.kept_snapshots:
@@ -157,7 +158,7 @@ class Snapshots:
                 await self._report(snapshot, kept, gone=seen is None)
 
     async def could_not_revert(self, record: VmRecord, error: BlixardError) -> None:
-        """Keep, with the snapshot, why a VM could not be taken back to it."""
+        """Store the reason for a failed revert in the snapshot's record."""
         order = record.reverting_to
         for snapshot in record.kept_snapshots:
             if order is not None and snapshot.name == order.snapshot:
@@ -166,7 +167,9 @@ class Snapshots:
     async def _report(
         self, old: SnapshotRecord, new: SnapshotRecord, *, gone: bool = False
     ) -> None:
-        """A refusal means that a caller ordered something else since: that is looked at next."""
+        """Propose the result. A refusal means that a newer request exists, which is handled
+        next.
+        """
         body = ReportVmSnapshot(uuid=self._uuid, seen=old.state, snapshot=new, gone=gone)
         outcome = await self._ports.propose(body)
         if outcome.code is not None:

@@ -1,4 +1,4 @@
-"""When the standby copies of a VM are renewed, and when the cluster hears of that. Pure."""
+"""Decides when a VM's replicas are updated, and when updates are reported to the cluster. Pure."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ from blixard.state.image_sources import sources_of
 from blixard.state.permits import why_busy
 
 RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
-"""How long to wait after the first failure, the second, and so on; an interval at most."""
+"""The delay after the first failure, the second, and so on; at most one replication interval."""
 
 
 def is_left_alone(state: ClusterState, vm: VmRecord) -> bool:
-    """Whether its disks are not there yet, are about to go, or are on their way."""
+    """Return whether replication pauses: the disks are being created, replaced, moved or
+    deleted.
+    """
     return (
         vm.deleting
         or vm.report.state is VmState.CREATING
@@ -30,53 +32,57 @@ def is_left_alone(state: ClusterState, vm: VmRecord) -> bool:
 
 
 def shuts_down_first(state: ClusterState, vm: VmRecord) -> bool:
-    """Whether the daemon shuts it down when its host goes down, to send what it writes last."""
-    has_copy = any(one.is_whole for one in vm.kept_standbys)
+    """Return whether the daemon stops the guest before a host shutdown, to send its last writes."""
+    has_copy = any(replica.is_whole for replica in vm.kept_standbys)
     return has_copy and not vm.rest and not is_left_alone(state, vm)
 
 
-def is_current(vm: VmRecord, one: StandbyRecord) -> bool:
-    """Whether a copy has all there is, and will until somebody does something to the VM."""
-    return bool(one.at_rest) and one.at_rest == vm.rest
+def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
+    """Return whether a replica is up to date and will stay so until the VM is changed or
+    started.
+    """
+    return bool(replica.at_rest) and replica.at_rest == vm.rest
 
 
 def is_held_back(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> bool:
-    """Whether a replica gets no renewal for now: it needs none, or must not get one, or cannot."""
+    """Return whether a replica is not updated for now: it is current, must not be, or cannot be."""
     return is_current(vm, replica) or bool(known_damage(vm)) or lacks_image(state, vm, replica.node)
 
 
 def error_after(replica: StandbyRecord, failure: str) -> str:
-    """The error of a replica whose renewal has failed. Damage stays visible until the rebuild."""
+    """Return a replica's error after a failed update. Damage stays visible until the rebuild."""
     if replica.is_damaged and not failure.startswith((DAMAGED, FULL)):
         return f"{DAMAGED}, and is not rebuilt yet: {failure}"
     return failure
 
 
 def lacks_image(state: ClusterState, vm: VmRecord, holder: str) -> bool:
-    """Whether the holder is still to fetch what the root disk is built on."""
+    """Return whether the replica node still has to fetch the root disk's base image."""
     return holder not in sources_of(state, vm.image_sha256)
 
 
 def volumes_of(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
-    """The UUIDs of those that a copy is to have, sorted."""
+    """Return the sorted UUIDs of the volumes that a replica must contain."""
     volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
-    return tuple(sorted(one.uuid for one in volumes if one is not None))
+    return tuple(sorted(volume.uuid for volume in volumes if volume is not None))
 
 
 def occasion(vm: VmRecord) -> tuple[object, ...]:
-    """Where this is another one, the copies are renewed without waiting for the interval."""
+    """Return a value whose change triggers a replica update before the interval has passed."""
     return vm.permit_epoch, vm.rest, vm.power_generation, vm.disk_bytes, vm.spec.disks
 
 
 def cannot_wait(said: Sequence[StandbyRecord], now: Sequence[StandbyRecord]) -> bool:
-    """Whether there is more to tell than that copies are newer, or late."""
+    """Return whether the replicas changed in more than their age or error, so a report is
+    urgent.
+    """
 
-    def gist(one: StandbyRecord) -> tuple[object, ...]:
-        return one.node, one.is_whole, one.epoch, one.at_rest, one.volumes
+    def gist(replica: StandbyRecord) -> tuple[object, ...]:
+        return replica.node, replica.is_whole, replica.epoch, replica.at_rest, replica.volumes
 
     return set(map(gist, said)) != set(map(gist, now))
 
 
 def retry_seconds(failures: int) -> float:
-    """How long to wait after so many in a row."""
+    """Return the delay after that many consecutive failures."""
     return RETRY_SECONDS[min(failures, len(RETRY_SECONDS)) - 1]

@@ -1,4 +1,4 @@
-"""What the loops for standby copies are handed by the daemon."""
+"""The dependencies that the daemon passes to the replication loops."""
 
 from __future__ import annotations
 
@@ -13,27 +13,32 @@ from blixard.reconcile.ports import Ports
 Serve = Callable[[socket.socket], None]
 """Takes over a connection from a VM's node."""
 Admit = Callable[[str, str, int], Awaitable[Serve]]
-"""Asked with a member's name, a VM's UUID and an epoch whether it may send. Raises BlixardError."""
+"""Authorizes a transfer, given the sender's name, VM UUID and permit epoch. Raises BlixardError."""
 
 
 class StandbyWays(Protocol):
-    """Connections between members on which each knows who the other one is."""
+    """Mutually authenticated connections between nodes, for replication."""
 
     def connect(
         self, holder: str, uuid: str, epoch: int
     ) -> AbstractAsyncContextManager[socket.socket]:
-        """One to a holder, for a checkpoint of a VM. :raises BlixardError: why there is none."""
+        """Connect to a replica node to send a checkpoint of a VM.
+
+        :raises BlixardError: if the connection cannot be made.
+        """
         ...
 
     def serve(self, admit: Admit) -> None:
-        """Let members connect from now on."""
+        """Accept connections from other nodes from now on."""
         ...
 
 
 @dataclass(frozen=True, kw_only=True)
 class StandbyPorts:
-    """`vms` is what the node's VMs are worked on with. `now_ms` is Unix time. `sent` hears of the
-    bytes of each attempt to renew a copy, and whether it worked.
+    """The dependencies of the replication loops.
+
+    `vms` holds the VM loop's dependencies. `now_ms` returns Unix time. `sent` is called after each
+    attempt to update a replica, with the bytes sent and whether the attempt succeeded.
 
     Replicas are scrubbed every `scrub_interval_seconds` (0: never). `scrubbed` is called with the
     bytes read, and `found_damage` once for each replica that fails verification.

@@ -1,4 +1,4 @@
-"""From what was seen of a guest to the state and the message that people are told. Pure."""
+"""Derives a VM's reported state and status message from its observed domain. Pure."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _WORDS = {"memory": "memory", "vcpus": "vCPUs", "disks": "disks", "cards": "netw
 
 
 def told(record: VmRecord, seen: Observation) -> tuple[VmState, str]:
-    """The state and the message of a VM after a look."""
+    """Return the state and the status message of a VM after an observation."""
     old = record.report
-    # A start that failed leaves the domain off: that it failed is what people must see.
+    # A failed start leaves the domain off, but users must still see the failure.
     if old.state is VmState.FAILED and record.settled and seen.state in _OFF:
         return VmState.FAILED, old.message
     if seen.state is DomainState.FAILED and _off_by_order(record):
@@ -32,10 +32,10 @@ _OFF = {DomainState.STOPPED, DomainState.FAILED}
 
 
 def _off_by_order(record: VmRecord) -> bool:
-    """Whether a guest that is off is so because it was ordered to be.
+    """Return whether a guest is off because a stop was requested.
 
-    A libvirtd that was just started, and still finds its guests again, says of one that is
-    switched off then that its process was gone. What is off already cannot fail.
+    If a guest is stopped while a restarted libvirtd is still reconnecting to its guests, libvirtd
+    reports that the guest's process died. A guest that is already off cannot fail.
     """
     if record.settled:
         return record.report.state is VmState.STOPPED

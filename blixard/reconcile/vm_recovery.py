@@ -1,4 +1,4 @@
-"""The first step of a VM that is recovered: the copy that this node keeps becomes its disks."""
+"""The first step of a VM after a failover: promoting this node's replica to the VM's disks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.state.operation_table import left_there
 
 
 def has_to_wait(state: ClusterState, uuid: str, node: str) -> bool:
-    """Whether older files of a VM lie where its disks belong. Other loops see to them."""
+    """Return whether older files of the VM still occupy its paths. Other loops clear them."""
     vm = state.vms.get(uuid)
     if vm is None or vm.node != node:
         return False
@@ -24,7 +24,7 @@ def has_to_wait(state: ClusterState, uuid: str, node: str) -> bool:
 
 
 async def way_is_clear(ports: Ports, uuid: str) -> None:
-    """Wait until a VM has not to."""
+    """Wait until `has_to_wait` is false for the VM."""
     if has_to_wait(ports.state(), uuid, ports.node):
         async for _ in ports.watch():
             if not has_to_wait(ports.state(), uuid, ports.node):
@@ -32,11 +32,11 @@ async def way_is_clear(ports: Ports, uuid: str) -> None:
 
 
 async def take_copy(ports: Ports, record: VmRecord) -> None:
-    """Put the disks in place and take note of it; after a crash in between it is done again.
+    """Promote the replica and propose `FinishRecovery`. Safe to repeat after a crash.
 
-    So it is for a VM that is to be deleted, as far as it can be: its volumes outlive it.
+    Promotion is attempted even for a VM that is being deleted, because its volumes outlive it.
 
-    :raises BlixardError: as StandbyStore.hand_over.
+    :raises BlixardError: as `StandbyStore.hand_over`.
     """
     assert record.recovery, "it is being recovered"
     known, copy_at_ms = ports.state().volumes, record.recovery.copy_at_ms
@@ -55,9 +55,11 @@ async def take_copy(ports: Ports, record: VmRecord) -> None:
 
 
 async def check_disk(ports: Ports, record: VmRecord) -> None:
-    """A VM with a copy gets no new and empty root disk: that would be copied over the good one.
+    """Check that a replicated VM still has its root disk.
 
-    :raises BlixardError: FAILED_PRECONDITION where the one that it had is gone.
+    The VM must not get a new, empty disk, because replication would overwrite the good replica.
+
+    :raises BlixardError: FAILED_PRECONDITION if the disk is gone.
     """
     disk = ports.files(record.uuid).disk
     if record.has_copy and not await in_thread(disk.exists):

@@ -1,4 +1,4 @@
-"""A node's volumes as files: one piece of work at a time for each."""
+"""The files of a node's volumes. Operations on one volume are serialized."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from blixard.vm.serial import SerialWork
 
 
 class VolumeFiles:
-    """What is done to the files of recorded volumes.
+    """Creates, grows and removes the files of recorded volumes.
 
-    The work for one volume is done in turn: whoever attaches it to a VM comes after a growth
-    that began while it was free, and whoever then grows it knows the VM.
+    Operations on one volume run in order. An attach therefore waits for a resize that began while
+    the volume was free, and a later resize knows the VM.
 
-    :param path: where the file of a volume lies, by its UUID.
+    :param path: returns the path of a volume's file, given the volume's UUID.
     """
 
     def __init__(self, backend: Backend, path: Callable[[str], Path]) -> None:
@@ -26,25 +26,25 @@ class VolumeFiles:
         self._serial = SerialWork()
 
     def path(self, uuid: str) -> Path:
-        """The file of the volume with this UUID."""
+        """Return the path of the volume with this UUID."""
         return self._path(uuid)
 
     def disk(self, volume: VolumeRecord, *, read_only: bool) -> Disk:
-        """The volume as a disk of a domain."""
+        """Return the volume as a disk of a domain."""
         return Disk(name=volume.name, path=str(self._path(volume.uuid)), read_only=read_only)
 
     async def make(self, volume: VolumeRecord) -> int:
-        """Make the file of a new volume; the size that it has, in MiB.
+        """Create the volume's file if the volume is new, and return its actual size in MiB.
 
-        :raises BlixardError: FAILED_PRECONDITION where a file that was there is missing or
-            damaged: an empty one in its place would pass for the data.
+        :raises BlixardError: FAILED_PRECONDITION if a previously created file is missing or
+            damaged. An empty replacement would be mistaken for the data.
         """
         return await self._serial.run(volume.uuid, self._make(volume))
 
     async def grow(self, volume: VolumeRecord, holder: Callable[[], str]) -> None:
-        """Give the file the recorded size.
+        """Grow the file to the recorded size.
 
-        :param holder: asked when it is this work's turn: the UUID of the VM that has the
+        :param holder: called when the operation starts. Returns the UUID of the VM that has the
             volume, or ''.
         """
         await self._serial.run(volume.uuid, self._grow(volume, holder))
@@ -55,7 +55,7 @@ class VolumeFiles:
         await self._serial.run(volume.uuid, self._backend.remove_volume(path))
 
     async def discard(self, uuid: str) -> None:
-        """Remove the file of a volume that is another node's, or nobody's."""
+        """Remove the file of a volume that belongs to another node or no longer exists."""
         await self._serial.run(uuid, self._backend.remove_volume(str(self._path(uuid))))
 
     async def _make(self, volume: VolumeRecord) -> int:

@@ -1,6 +1,6 @@
-"""The driver of one node's volumes: woken by changes of the state, one worker a volume.
+"""The control loop for a node's volumes, with one worker per volume.
 
-A volume at rest is looked at when the daemon starts and whenever a caller changes it.
+An idle volume is checked when the daemon starts and whenever its revision changes.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 
 
 class VolumeLoop:
-    """Runs until closed. `on_failure` hears of a defect in the loop itself."""
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(self, ports: Ports, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
@@ -35,11 +35,11 @@ class VolumeLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin; the backend must be open."""
+        """Start the loop. The backend must be open."""
         self._task = spawn(self._follow(), name="volumes", on_failure=self._on_failure)
 
     async def close(self) -> None:
-        """Stop between steps; what a step has begun reaches its end."""
+        """Stop between steps. File operations in progress run to completion."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
@@ -50,13 +50,13 @@ class VolumeLoop:
         known: dict[str, int] = {}
         async for _ in self._ports.watch(lambda: (self._ports.state().volumes,)):
             volumes = self._ports.state().volumes
-            ours = {v.uuid: v for v in volumes.values() if v.node == self._ports.node}
-            for uuid, volume in ours.items():
+            local = {v.uuid: v for v in volumes.values() if v.node == self._ports.node}
+            for uuid, volume in local.items():
                 if known.get(uuid) != volume.revision:
                     self._ring(volume)
-            for uuid in known.keys() - ours.keys():
+            for uuid in known.keys() - local.keys():
                 await self._workers.pop(uuid).close()
-            known = {uuid: volume.revision for uuid, volume in ours.items()}
+            known = {uuid: volume.revision for uuid, volume in local.items()}
 
     def _ring(self, volume: VolumeRecord) -> None:
         worker = self._workers.get(volume.uuid)
@@ -67,7 +67,7 @@ class VolumeLoop:
 
 
 class _Worker:
-    """Works for one volume until closed."""
+    """Reconciles one volume until closed."""
 
     def __init__(
         self, volume: VolumeRecord, ports: Ports, *, on_failure: Callable[[BaseException], None]
@@ -87,7 +87,7 @@ class _Worker:
             await self._rung(failures)
             volume = self._ports.state().volumes.get(self._name)
             if volume is None or volume.uuid != self._uuid:
-                continue  # gone; the loop closes this worker
+                continue  # The volume is gone, and the loop will close this worker.
             try:
                 async with self._ports.places:
                     await self._work(volume)
@@ -104,19 +104,19 @@ class _Worker:
                 await self.bell.wait()
         except TimeoutError:
             return
-        self.bell.clear()  # before the look, so that no ring is lost
+        self.bell.clear()  # Cleared before the work, so that no wake-up is lost.
 
     async def _work(self, volume: VolumeRecord) -> None:
-        """Look, do what is left to do, and report."""
+        """Create, grow or remove the volume's file as needed, and report the result."""
         files = self._ports.volumes
         if volume.deleting:
             await files.remove(volume)
             await self._propose(RemoveVolume(name=volume.name, uuid=volume.uuid))
             return
         if awaits_copy(self._ports.state(), volume.name):
-            return  # its revision changes when the clone is made
+            return  # The volume's revision changes when the clone is complete.
         if vm_recoveries.awaits_copy(self._ports.state(), volume.node, volume.name):
-            return  # and when the VM has its disks
+            return  # The volume's revision changes when the failover is complete.
         size_mib = await files.make(volume)
         if size_mib < volume.size_mib:
             await files.grow(volume, self._holder)
@@ -130,16 +130,16 @@ class _Worker:
         return "" if holder is None else holder.uuid
 
     async def _say(self, volume: VolumeRecord, error: BlixardError) -> None:
-        """Report why it was not done; it is tried again in any case."""
-        passing = error.code in {Code.UNAVAILABLE, Code.CONFLICT}
-        state = volume.report.state if passing else VolumeState.FAILED
+        """Report an error in the volume's status. The work is retried in any case."""
+        transient = error.code in {Code.UNAVAILABLE, Code.CONFLICT}
+        state = volume.report.state if transient else VolumeState.FAILED
         report = replace(volume.report, state=state, message=error.message)
         if report == volume.report or volume.deleting:
             return
         try:
             await self._propose(ReportVolume(name=volume.name, uuid=volume.uuid, report=report))
-        except BlixardError as unsaid:
-            _log.warning("cannot report", volume=self._name, error=str(unsaid))
+        except BlixardError as report_error:
+            _log.warning("cannot report", volume=self._name, error=str(report_error))
 
     async def _propose(self, body: Body) -> None:
         outcome = await self._ports.propose(body)

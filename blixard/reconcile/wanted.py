@@ -1,4 +1,4 @@
-"""The domain that a VM's record asks for, with what it is built on held in place meanwhile."""
+"""Builds a VM's desired domain, and holds the images that it needs while the domain is in use."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ async def wanted(
     told: Callable[[str], Told],
     priority: Priority = Priority.BOOT,
 ) -> AsyncIterator[Domain]:
-    """The domain of a VM on this node.
+    """Yield the desired domain of a VM on this node.
 
-    :param told: for an image, by its name, what hears how far its transfer is.
-    :raises BlixardError: why an image cannot be had, or the user-data not be read.
+    :param told: given an image's name, returns the callback for its transfer progress.
+    :raises BlixardError: if an image cannot be fetched or the user-data cannot be decrypted.
     """
     async with AsyncExitStack() as stack:
         hold = ports.images.hold
-        heard = told(record.image)
+        on_progress = told(record.image)
         image = await stack.enter_async_context(
-            hold(record.image_sha256, priority=priority, told=heard)
+            hold(record.image_sha256, priority=priority, told=on_progress)
         )
 
         async def disc(name: str, sha256: str | UnsetType) -> Cdrom | None:

@@ -1,4 +1,4 @@
-"""The worker of one VM: look, plan, take one step, report, look again."""
+"""The worker of one VM: observe, plan, execute one step, report, and observe again."""
 
 from __future__ import annotations
 
@@ -74,10 +74,10 @@ _IN_A_PLACE = {Step.DEFINE, Step.UPDATE, Step.GROW_DISK, Step.START, Step.REMOVE
 
 
 class Wake(NamedTuple):
-    """When to look again: after `seconds` (None: never by itself), or when the bell rings.
+    """When to run the next round: after `seconds` (None: no timeout), or when woken.
 
-    `patient`: then only a change by a caller counts, since what was just tried and did not work
-    can ring the bell itself.
+    If `patient` is set, only a new revision or an urgent wake-up ends the wait early, because the
+    step that has just failed can itself cause events.
     """
 
     seconds: float | None = None
@@ -85,7 +85,7 @@ class Wake(NamedTuple):
 
 
 class Worker:
-    """Works for one VM until closed. `ring` wakes it; rings while it works count once."""
+    """Reconciles one VM until closed. `ring` wakes it; wake-ups during a round count as one."""
 
     def __init__(
         self, uuid: str, ports: Ports, *, on_failure: Callable[[BaseException], None]
@@ -107,13 +107,13 @@ class Worker:
         self._task = spawn(self._run(), name=f"vm {uuid}", on_failure=on_failure)
 
     def ring(self, *, urgent: bool = False) -> None:
-        """Something may have changed: look again. `urgent`: even where a retry is due later."""
+        """Wake the worker. With `urgent`, wake it even while it is waiting to retry."""
         self._urgent |= urgent
         self._images.end_if_deleted()
         self._bell.set()
 
     async def close(self) -> None:
-        """Stop working. A backend's call under way reaches its end by itself."""
+        """Stop the worker. A backend call in progress runs to completion."""
         self._closing = True
         self._task.cancel()
         await asyncio.wait({self._task})
@@ -143,7 +143,7 @@ class Worker:
             async with asyncio.timeout(wake.seconds):
                 while True:
                     await self._bell.wait()
-                    self._bell.clear()  # before the look, so that no ring is lost
+                    self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
                     record = self._ports.state().vms.get(self._uuid)
                     changed = record is None or record.revision != revision
                     if changed or self._urgent or not wake.patient:
@@ -154,8 +154,8 @@ class Worker:
             self._urgent = False
 
     async def _round(self, record: VmRecord) -> Wake:
-        """One look and at most one step."""
-        self._has_no_domain = False  # not known where the look fails
+        """Observe the domain once and execute at most one step."""
+        self._has_no_domain = False  # Unknown if the observation fails.
         seen = await self._ports.backend.observe(self._uuid)
         self._has_no_domain = seen is None
         if seen is None or is_off(seen):
@@ -190,9 +190,9 @@ class Worker:
         return self._pace(planned)
 
     async def _give_addresses(self, record: VmRecord, seen: Observation | None) -> bool:
-        """Whether the VM was given addresses that it lacked; its definition follows.
+        """Assign the VM's missing addresses and return whether any were assigned.
 
-        Without a majority it works as it is.
+        A later round updates the definition. Without quorum, the VM continues unchanged.
         """
         given = due(self._ports.state(), record, seen)
         if given is None:
@@ -206,7 +206,7 @@ class Worker:
             return False
 
     async def _take(self, step: Step, record: VmRecord, seen: Observation | None) -> None:
-        if step in _ON_AN_IMAGE:  # outside of a place: it may be long in coming
+        if step in _ON_AN_IMAGE:  # Before taking a slot, because fetching an image can take long.
             await check_disk(self._ports, record)
             if step is Step.START and seen is not None and is_off(seen):
                 await check_before_start(self._ports, record)
@@ -223,7 +223,7 @@ class Worker:
         if step in UNDER_PERMIT:
             require_permit(self._ports, self._uuid)
         if step is Step.SHUTDOWN:
-            # Noted first: a call that fails may have pressed the button all the same.
+            # Recorded first, because a call that fails may still have pressed the button.
             self._stopping = press(record, self._stopping, time.monotonic())
             await backend.shutdown(self._uuid)
         elif step is Step.REMOVE:
@@ -267,7 +267,7 @@ class Worker:
                 await take(step, backend, record, order)
 
     def _pace(self, planned: Plan) -> Wake:
-        """After a step, look at once, but ever later while one step recurs."""
+        """Return when to run again after a step: at once, or with backoff if the step repeats."""
         if planned.step is Step.REMOVE or planned.wake_seconds is not None:
             return Wake(planned.wake_seconds)
         self._repeats = self._repeats + 1 if planned.step is self._last_step else 0
@@ -276,28 +276,28 @@ class Worker:
 
     @asynccontextmanager
     async def _wanted(self, record: VmRecord) -> AsyncIterator[Domain]:
-        """The domain that the record asks for; what it is built on stays in place meanwhile."""
+        """Yield the VM's desired domain, and hold its images meanwhile."""
         disks = await self._disks(record)
-        told = partial(Waiting, record, report=self._report)
-        async with wanted(self._ports, record, disks, told) as found:
+        progress = partial(Waiting, record, report=self._report)
+        async with wanted(self._ports, record, disks, progress) as found:
             yield found
 
     async def _disks(self, record: VmRecord) -> tuple[Disk, ...]:
-        """The volumes of a VM, made where they are new.
+        """Return the VM's volumes as disks, creating the files of new volumes.
 
-        :raises BlixardError: naming the one that cannot be used.
+        :raises BlixardError: naming the volume that cannot be used.
         """
         found = []
         for disk in record.spec.disks:
             volume = self._ports.state().volumes.get(disk.volume)
-            if volume is None:  # the record is older than the state by now
+            if volume is None:  # The record is stale.
                 raise BlixardError(Code.CONFLICT, f"volume {disk.volume} is gone")
             await self._ports.volumes.make(volume)
             found.append(self._ports.volumes.disk(volume, read_only=disk.read_only))
         return tuple(found)
 
     async def _grow_volumes(self, record: VmRecord) -> None:
-        """Give volumes that grew after the snapshot their size again, which it has undone."""
+        """Grow volumes back to their recorded size, after a revert undid a later resize."""
         for disk in record.spec.disks:
             volume = self._ports.state().volumes.get(disk.volume)
             if volume is not None:
@@ -336,7 +336,7 @@ class Worker:
             await self._report(record, report(record, now, done=True))
 
     async def _pause_or_resume(self, step: Step, record: VmRecord) -> None:
-        """Once, whatever is seen: a guest on a full disk pauses again at once."""
+        """Pause or resume only once, whatever is observed: a guest on a full disk pauses again."""
         backend = self._ports.backend
         await (backend.pause if step is Step.PAUSE else backend.resume)(self._uuid)
         now = await backend.observe(self._uuid)
@@ -344,7 +344,9 @@ class Worker:
             await self._report(record, report(record, now, done=True))
 
     async def _reset(self, record: VmRecord) -> None:
-        """A crash before the report presses the button again: QEMU tells of no earlier press."""
+        """Reset the guest. A crash before the report repeats this, as QEMU records no past
+        reset.
+        """
         offset = await self._mark_boot()
         await self._ports.backend.reset(self._uuid)
         now = await self._ports.backend.observe(self._uuid)
@@ -355,25 +357,25 @@ class Worker:
         return await asyncio.to_thread(mark_boot, self._files.console_log)
 
     async def _report_given_up(self, record: VmRecord, seen: Observation | None) -> None:
-        """What failed for good is tried again when a caller changes something, not sooner."""
+        """Report a VM after a permanent failure. The step is retried only at a new revision."""
         await self._snapshots.give_up(record, seen)
         if seen is None:
             return
         new = report(record, seen, done=False)
         undone = seen.revision != record.config_revision or update_due(record, seen)
         if disobeyed(record, seen) or disk_too_small(record, seen) or undone:
-            new = replace(new, message=record.report.message)  # why it could not be done
+            new = replace(new, message=record.report.message)  # Keep the reason for the failure.
         await self._report(record, new)
 
     async def _report(self, record: VmRecord, new: VmReport) -> None:
-        """Propose a report that differs from the last one.
+        """Propose a report if it differs from the last report.
 
-        A refusal means that the record moved meanwhile; that change rings the bell again.
+        A refusal means that the record changed meanwhile, and that change wakes the worker again.
         """
         if self._has_no_domain:
             new = without_guest(new)
         if self._ports.state().level < SAVED_LEVEL:
-            new = replace(new, saved=UNSET)  # a member of an older version would not keep it
+            new = replace(new, saved=UNSET)  # A node with an older version would drop this field.
         if self._ports.state().level < PLATFORM_LEVEL:
             new = replace(new, machine=UNSET, platform=UNSET)
         if new == record.report:
@@ -383,7 +385,7 @@ class Worker:
             _log.info("report superseded", vm=record.name, reason=outcome.message)
 
     async def _failed(self, record: VmRecord, error: BlixardError) -> Wake:
-        """Try again what may pass by itself; give up, and say so, on the rest."""
+        """Retry after a transient error. After any other error, give up and report it."""
         if error.code in _PASSING or record.deleting:
             return await self._try_later(record, error)
         _log.error("vm step failed, giving up", vm=record.name, error=str(error))
@@ -395,12 +397,12 @@ class Worker:
             else:
                 await self._snapshots.could_not_revert(record, error)
                 await self._report(record, gave_up(record, str(error)))
-        except BlixardError as unsaid:
-            # Nobody would learn of it: not given up until it can be said.
-            return await self._try_later(record, unsaid)
+        except BlixardError as report_error:
+            # Do not give up until the failure can be reported, or no user would see it.
+            return await self._try_later(record, report_error)
         again = self._given_up == record.revision
         self._given_up = record.revision
-        # One more look tells what the failed step has left behind.
+        # One more observation reports what the failed step left behind.
         return Wake() if again else Wake(0.0)
 
     async def _try_later(self, record: VmRecord, error: BlixardError) -> Wake:
@@ -409,11 +411,11 @@ class Worker:
         self._failures += 1
         _log.warning("vm step failed, trying again", vm=record.name, error=str(error), wait=wait)
         if record.settled and record.report.state is VmState.FAILED and not record.deleting:
-            return wake  # why it failed matters more than why it cannot be looked at
+            return wake  # Keep the original failure's message, which matters more than this error.
         try:
             await self._report(record, replace(record.report, message=str(error)))
-        except BlixardError as unsaid:
-            _log.warning("cannot report", vm=record.name, error=str(unsaid))
+        except BlixardError as report_error:
+            _log.warning("cannot report", vm=record.name, error=str(report_error))
         return wake
 
 
