@@ -1,4 +1,4 @@
-"""The end of a process that can no longer keep its promises."""
+"""Terminates the process when it can no longer guarantee durability or consistency."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ OnFatal = Callable[[str], None]
 
 
 def exit_process(reason: str) -> NoReturn:
-    """Say why on standard error and end at once, without handlers that might acknowledge."""
+    """Print the reason to stderr and exit, skipping handlers that could acknowledge a write."""
     sys.stderr.write(f"blixard: fatal: {reason}\n")
     sys.stderr.flush()
     os._exit(EXIT_STATUS)

@@ -1,4 +1,4 @@
-"""Where an engine is in its one life, and what it answers while it does not serve."""
+"""Defines the lifecycle phases of an engine and the error it returns while not serving."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ RETRY_SECONDS = 1.0
 
 
 class Phase(Enum):
-    """The value completes "the consensus engine is ..."."""
+    """The lifecycle phase of an engine. Each value completes "the consensus engine is ..."."""
 
     NEW = "not started"
     STARTING = "starting"
@@ -21,7 +21,7 @@ class Phase(Enum):
 
 
 def not_serving(phase: Phase, failure: str, code: Code = Code.UNAVAILABLE) -> BlixardError:
-    """INTERNAL with the failure where it has halted, else `code`."""
+    """Return an INTERNAL error with `failure` if the engine has halted, else a `code` error."""
     if phase is Phase.HALTED:
         return BlixardError(Code.INTERNAL, f"the consensus engine is {phase.value}: {failure}")
     return BlixardError(code, f"the consensus engine is {phase.value}", retry_after=RETRY_SECONDS)

@@ -1,7 +1,7 @@
-"""What the rest of Blixard sees of consensus, whichever engine is behind it.
+"""Defines the interfaces between a consensus engine and the rest of Blixard.
 
-The services above propose commands and read the state; the state machine below them applies
-what was agreed. Neither can tell one node from a cluster.
+Services propose commands and read the state. The state machine applies committed commands. Neither
+depends on the engine in use or on the number of nodes.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from blixard.model.errors import BlixardError, Code
 
 
 class OutcomeUnknown(BlixardError):
-    """UNAVAILABLE, and the command may be in the log all the same, or come there yet.
+    """An UNAVAILABLE error for a command that may be in the log already or may still reach it.
 
-    Propose the same bytes again only where twice comes to the same as once: a command with a
-    request id is answered by `apply` with the result that it recorded the first time.
+    Propose the same bytes again only if the command is idempotent. A command with a request ID is
+    idempotent: `apply` returns the result that it recorded the first time.
     """
 
     def __init__(self, message: str) -> None:
@@ -25,72 +25,75 @@ class OutcomeUnknown(BlixardError):
 
 
 class StateMachine(Protocol):
-    """The replicated state. An engine calls it from one place at a time, in log order."""
+    """The replicated state. An engine applies entries one at a time, in log order."""
 
     def apply(self, index: int, payload: bytes) -> object:
         """Apply the entry at ``index`` and return the result for its proposer.
 
-        Deterministic, without IO or clock. A command that cannot be carried out is an error
-        *value*; raising is a defect, and halts the node.
+        Must be deterministic and must not use I/O or a clock. A command that cannot be executed
+        returns an error *value*. Raising an exception is a bug and halts the node.
         """
         ...
 
     def snapshot(self) -> Iterable[bytes]:
-        """Keep hold of the state as it is now, and give it encoded, in pieces.
+        """Capture the current state and return its encoding as an iterable of chunks.
 
-        The call is quick, for it is made between two entries. The pieces are asked for in another
-        thread while `apply` goes on. Each is small: whoever encodes holds up everybody else.
+        The call must be fast because it runs between two entries. Another thread consumes the
+        chunks while `apply` continues. Each chunk must be small because encoding holds the GIL.
         """
         ...
 
     def decode(self, data: bytes) -> Any:
-        """What `restore` takes, out of what `snapshot` gave.
+        """Decode the output of `snapshot` into the value that `restore` accepts.
 
-        Changes nothing, for it is called in another thread. It may take long, and must let the
-        others work meanwhile. Raises ValueError for data it cannot read.
+        Runs in another thread and must not modify the state. The call may be slow but must let
+        other threads run. Raises ValueError if the data cannot be decoded.
         """
         ...
 
     def restore(self, state: Any, index: int) -> None:
-        """Replace the state by that after the entry at ``index``. Quick."""
+        """Replace the state with ``state``, which includes the entry at ``index``. Must be fast."""
         ...
 
 
 class Consensus(Protocol):
-    """An ordered, durable log of commands and the state machine that follows it."""
+    """An ordered, durable log of commands that are applied to a state machine."""
 
     async def start(self) -> None:
-        """Recover the state and begin to serve.
+        """Recover the state and start serving.
 
-        Raises FAILED_PRECONDITION when the data directory is in use or cannot be used,
-        INTERNAL when it is damaged, UNAVAILABLE when it has no space.
+        Raises FAILED_PRECONDITION if the data directory is in use or unusable, INTERNAL if it is
+        corrupt, and UNAVAILABLE if the disk is full.
         """
         ...
 
     async def stop(self) -> None:
-        """Refuse new proposals, finish the accepted ones, and let the data directory go."""
+        """Reject new proposals, finish the accepted proposals and release the data directory."""
         ...
 
     async def propose(self, payload: bytes) -> object:
-        """Agree on ``payload`` and return what `StateMachine.apply` made of it.
+        """Commit ``payload`` to the log and return the result of `StateMachine.apply`.
 
-        Returns only after the entry is durable and applied here. Cancelling the caller does not
-        take the entry back.
+        Returns only after the entry is durable and has been applied on this node. Cancelling the
+        caller does not withdraw the entry.
 
-        Raises UNAVAILABLE when there is no leader for a while, when the engine is stopping,
-        overloaded or out of disk space: the command is then not in the log, never will be, and a
-        retry is safe. Raises `OutcomeUnknown`, which is UNAVAILABLE too, where that cannot be said:
-        the way to the leader broke, a majority was lost, or the state came by a snapshot. Raises
-        INVALID_ARGUMENT for a payload that is empty or too large, INTERNAL when the node halts (the
-        outcome is then unknown).
+        Raises UNAVAILABLE if there is no leader for some time, or if the engine is stopping,
+        overloaded or out of disk space. The command is then not in the log and never will be, so a
+        retry is safe.
+
+        Raises `OutcomeUnknown` (also UNAVAILABLE) if the command may have been committed: the
+        connection to the leader broke, quorum was lost, or a snapshot replaced the state.
+
+        Raises INVALID_ARGUMENT if the payload is empty or too large, and INTERNAL if the node
+        halts, in which case the outcome is unknown.
         """
         ...
 
     async def read_index(self) -> int:
-        """Wait until everything acknowledged before this call is applied; returns that index.
+        """Wait until all writes acknowledged before this call are applied, and return that index.
 
-        A read of the state afterwards is linearizable. Raises UNAVAILABLE when not serving, or
-        when there is no leader for a while.
+        A subsequent read of the state is linearizable. Raises UNAVAILABLE if the engine is not
+        serving or if there is no leader for some time.
         """
         ...
 
@@ -100,24 +103,24 @@ class Consensus(Protocol):
         ...
 
     async def wait_applied(self, index: int) -> None:
-        """Wait until ``index`` is applied. Raises UNAVAILABLE when the engine stops before."""
+        """Wait until ``index`` is applied. Raises UNAVAILABLE if the engine stops first."""
         ...
 
     def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
-        """The applied index now, then whenever it has grown, until the engine stops.
+        """Yield the applied index now and after each increase, until the engine stops.
 
-        Level-triggered: a slow consumer sees only the newest. With `minded`, a consumer is not
-        woken by entries that leave that as it was.
+        Level-triggered: a slow consumer sees only the latest index. If `minded` is given, only
+        entries that change the values it returns wake the consumer.
         """
         ...
 
     async def snapshot(self) -> None:
-        """Make a snapshot of the applied state durable, and trim the log it replaces.
+        """Write a durable snapshot of the applied state and compact the log up to it.
 
-        Raises UNAVAILABLE when the engine is not serving or the disk is full.
+        Raises UNAVAILABLE if the engine is not serving or the disk is full.
         """
         ...
 
     def members(self) -> tuple[str, ...]:
-        """The names of the members, sorted."""
+        """Return the sorted names of the members."""
         ...

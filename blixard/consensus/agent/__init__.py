@@ -1,5 +1,6 @@
-"""Nodes beyond the log's members: agents follow the state from any member, and never vote.
+"""Implements agents: nodes that replicate the state from any Raft member and never vote.
 
-`feeding` is the member's side. `agent` is in the engine of an agent what Raft's core and driver are
-in that of a member, and `following` keeps it at one.
+Start with `blixard.consensus.agent.agent`, which takes the place of the Raft core and driver on an
+agent. `blixard.consensus.agent.following` keeps the agent connected to a member, and
+`blixard.consensus.agent.feeding` is the member's side of that connection.
 """

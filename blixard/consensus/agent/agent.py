@@ -1,8 +1,9 @@
-"""A node that follows the state without being a member of the log.
+"""Runs a node that replicates the state without being a Raft member.
 
-Its files are those of a member: a snapshot and the entries after it, here without a sync, since a
-majority of others holds them. So it starts without the cluster; and a member can become an agent
-and an agent a member, with its term, its vote and what it has acknowledged.
+An agent uses the same files as a member: a snapshot and the entries after it. Entries are not
+synced, because a quorum of voters already stores them. The files let an agent start while the
+cluster is unreachable. They also let a node change between member and agent while keeping its term,
+its vote and the entries it has acknowledged.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Agent(Asked):
-    """What `blixard.consensus.raft.member.Member` is to the engine of a member."""
+    """The agent's counterpart of `blixard.consensus.raft.member.Member`."""
 
     def __init__(
         self,
@@ -100,17 +101,17 @@ class Agent(Asked):
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
-    # Its life.
+    # Lifecycle.
 
     async def recover(self) -> None:
-        """Bring back the state as it was here last; the cluster need not be there."""
+        """Restore the last local state and start following. The cluster need not be reachable."""
         await self._copy.recover(self._options.apply_bytes)
         self._spawn(self._following.run(), "agent")
         self._tick()
         _log.info("consensus_recovered", applied=self._applying.at.index, agent=True)
 
     async def finish(self) -> None:
-        """Finish what others wait for, for a while."""
+        """Wait up to `Options.stall_seconds` for pending requests to finish."""
         self._quiet.clear()
         self._wake()
         with suppress(TimeoutError):
@@ -118,7 +119,7 @@ class Agent(Asked):
                 await self._quiet.wait()
 
     async def stop(self) -> None:
-        """End at once."""
+        """Stop immediately, without finishing pending requests."""
         self.halt()
         if self._tasks:
             await asyncio.wait(set(self._tasks))
@@ -126,7 +127,7 @@ class Agent(Asked):
         await self.taking.drain()
 
     def halt(self) -> None:
-        """Write, send and answer nothing more."""
+        """Stop writing, sending and responding."""
         self._halted = True
         if self._timer is not None:
             self._timer.cancel()
@@ -134,19 +135,19 @@ class Agent(Asked):
             task.cancel()
 
     def refuse(self, error: BlixardError) -> None:
-        """Answer everybody who waits."""
+        """Fail all pending requests and end all membership watches."""
         super().refuse(error)
         self._changes.close()
 
-    # What it is asked.
+    # Status.
 
     @property
     def trouble(self) -> str:
-        """Why this node does not hear of changes now; '' where it does."""
+        """The reason why this node currently receives no updates; '' if it does."""
         return self._following.trouble
 
     def standing(self) -> Standing:
-        """As the member that is followed has told it."""
+        """Return the Raft status as last reported by the followed member."""
         at = self._applying.at
         return Standing(
             node=self._store.identity.node_id,
@@ -157,13 +158,13 @@ class Agent(Asked):
             configuration=at.conf_state,
         )
 
-    # What members send.
+    # Input from members.
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """Raft's messages are for members: a leader sends them until this node is none for it."""
+        """Ignore Raft messages. A leader sends them until it has removed this node as a member."""
 
     def unreachable(self, node: int) -> None:
-        """Nothing was sent."""
+        """Do nothing, because an agent sends no Raft messages."""
 
     async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
         """See `Inbox.open_snapshot`."""
@@ -179,7 +180,7 @@ class Agent(Asked):
         """See `Inbox.feed`."""
         raise BlixardError(Code.UNAVAILABLE, "this node is an agent itself: follow a member")
 
-    # What goes on.
+    # Processing.
 
     def _choose(self, left: int) -> list[int]:
         return order(self._applying.at.conf_state, self._head.leader, left, self._random)
@@ -194,23 +195,23 @@ class Agent(Asked):
         self._moved_on()
 
     def _moved_on(self) -> None:
-        """There is a newer state, or another leader."""
+        """Handle a newer state or a leader change."""
         self._reads.applied(self._applying.at.index)
-        now = (self._head.leader, self._head.term, self._applying.at.conf_state)
-        if now != self._seen:
-            self._seen = now
+        current = (self._head.leader, self._head.term, self._applying.at.conf_state)
+        if current != self._seen:
+            self._seen = current
             self._forwarding.resume()
             self._changes.advance(self._changes.value + 1)
         self._wake()
 
     def _moved(self) -> None:
-        """Another member is followed, or none."""
+        """Handle a switch to another member, or the loss of the followed member."""
         self._reads.repeat()
         self._changes.advance(self._changes.value + 1)
         self._wake()
 
     def _wake(self) -> None:
-        """There may be something to do; soon, so that more can come together."""
+        """Schedule processing for the next loop iteration, so that requests are batched."""
         if not self._woken:
             self._woken = True
             asyncio.get_running_loop().call_soon(self._look)
@@ -246,7 +247,7 @@ class Agent(Asked):
     # Reads.
 
     def _ask(self, context: bytes) -> None:
-        """Ask the leader, through the member that is followed."""
+        """Request a read index from the leader through the followed member."""
         if self._following.member == NOBODY:
             raise ProposalDropped("no member is followed now")
         self._spawn(self._read(self._following.member, context), "agent-read")
@@ -257,7 +258,7 @@ class Agent(Asked):
         except BlixardError as error:
             _log.debug("read_not_answered", member=member, reason=error.message)
             if member == self._following.member:
-                self._reads.repeat()  # with the next tick
+                self._reads.repeat()  # retried on the next tick
             return
         self._reads.agreed((ReadState(index, context),))
         self._reads.applied(self._applying.at.index)

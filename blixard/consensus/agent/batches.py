@@ -1,4 +1,4 @@
-"""Committed entries for agents: read and encoded once for all who are at the same place."""
+"""Batches committed entries for agents. Agents at the same index share one encoded batch."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.storage import LogStorage
 
 RECENT_BYTES = 8 * 1024 * 1024
-"""What is kept of the newest batches; who is slower than that reads the log."""
+"""Size of the cache of recent batches. Agents that lag further are served from the log."""
 
 _READ_MAX = 8
 
 
 @dataclass(frozen=True)
 class Batch:
-    """Entries `first` to `last`."""
+    """The encoded frames for the entries from `first` to `last`, inclusive."""
 
     first: int
     last: int
@@ -28,14 +28,14 @@ class Batch:
 
     @property
     def size(self) -> int:
-        """In bytes."""
+        """The total size of the frames in bytes."""
         return sum(map(len, self.frames))
 
 
 class Batches:
-    """The newest ones, and some that were read for agents that are behind.
+    """Caches the most recent batches, and a few older batches read for lagging agents.
 
-    :param head: who leads now, as news without entries.
+    :param head: returns the current leader, term and commit index as `News` without entries.
     """
 
     def __init__(self, log: LogStorage, head: Callable[[], News]) -> None:
@@ -45,20 +45,20 @@ class Batches:
         self._bytes = 0
         self._read: dict[int, asyncio.Future[Batch]] = {}
         self.end = 0
-        """Up to which entry there are batches."""
+        """The index of the last entry that has been put in a batch."""
 
     def begin(self, index: int) -> None:
-        """Forget all; the next batch begins after ``index``."""
+        """Clear the cache. The next batch starts after ``index``."""
         self._recent.clear()
         self._read.clear()
         self._bytes, self.end = 0, index
 
     def cut(self, applied: int) -> None:
-        """Make the next batch, of entries up to ``applied`` at most."""
+        """Create the next batch, with entries up to ``applied`` at most."""
         try:
             batch = self._make(self.end + 1, applied, self._head())
         except Compacted:
-            self.begin(applied)  # the state came by a snapshot: so it does to the agents
+            self.begin(applied)  # a snapshot replaced the entries, so agents need it too
             return
         self._recent.append(batch)
         self._bytes += batch.size
@@ -67,10 +67,10 @@ class Batches:
         self.end = batch.last
 
     async def after(self, index: int) -> Batch:
-        """The batch with the entry that follows ``index``, which is before `end`. It may begin
-        earlier: so agents come to be at the same place.
+        """Return the batch that contains the entry after ``index``, which must be below `end`.
 
-        Raises `Compacted` where the log does not reach back that far.
+        The batch may start earlier, which aligns agents on the same batch boundaries. Raises
+        `Compacted` if the entry is no longer in the log.
         """
         for batch in reversed(self._recent):
             if batch.first <= index + 1:

@@ -1,4 +1,4 @@
-"""An agent's copy of the state and of the log's end, brought on by committed entries alone."""
+"""Maintains an agent's local state and log from committed entries and snapshots."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _log = structlog.get_logger(__name__)
 
 
 class Copy:
-    """Over the files of a member.
+    """An agent's copy of the replicated state, stored in the same files that a member uses.
 
-    :param log: the thread of ``store``'s log.
-    :param count: told how many entries, of how many bytes, were applied.
+    :param log: the thread that writes ``store``'s log.
+    :param count: called with the number and total bytes of the applied entries.
     """
 
     def __init__(
@@ -31,11 +31,11 @@ class Copy:
         self._applying = applying
         self._log = log
         self._count = count
-        # An earlier member's snapshot may still be coming in while there are news of another one.
+        # A snapshot from the previous member may still arrive while the next member sends entries.
         self._turn = asyncio.Lock()
 
     async def recover(self, batch_bytes: int) -> None:
-        """Apply what is here. Raises as `Consensus.start` does."""
+        """Restore the state from local files. Raises the same errors as `Consensus.start`."""
         await self._applying.recover(self._store.newest, self._log)
         committed = self._store.initial_state()[0].commit
         while (at := self._applying.at.index) < committed:
@@ -43,9 +43,9 @@ class Copy:
             await self._apply(await self._log.run(read))
 
     async def take(self, entries: Sequence[Entry]) -> None:
-        """Store and apply committed entries; those that are applied already are passed over.
+        """Store and apply committed entries, skipping any that are already applied.
 
-        :raises BlixardError: UNAVAILABLE without space; then none is applied.
+        :raises BlixardError: UNAVAILABLE if the disk is full. No entry is applied in that case.
         """
         async with self._turn:
             at = self._applying.at.index
@@ -60,7 +60,7 @@ class Copy:
             await self._apply(entries)
 
     async def install(self, message: Message) -> None:
-        """Go on from a snapshot that has come in, unless the state is beyond it already."""
+        """Install a received snapshot, unless the state has already reached its index."""
         snapshot = message.snapshot
         assert snapshot is not None
         async with self._turn:
@@ -73,8 +73,11 @@ class Copy:
         _log.info("snapshot_installed", index=snapshot.meta.index)
 
     def _save(self, entries: Sequence[Entry]) -> None:
-        """Write what the log lacks. What it has stays: as a member it may have acknowledged that,
-        and what follows it."""
+        """Write only the entries that the log lacks.
+
+        Rewriting a matching entry would truncate the log, and this node may have acknowledged that
+        entry and later entries while it was a member.
+        """
         store, last = self._store, self._store.last_index()
         new = 0
         while new < len(entries) and (

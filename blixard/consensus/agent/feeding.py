@@ -1,8 +1,8 @@
-"""A member's side: what it tells the agents that follow it.
+"""Streams committed entries from a Raft member to the agents that follow it.
 
-An agent is a place in the log, and what is on its way to it: nothing queues here. However many
-there are, new entries leave in steps whose distance grows with their number, so that telling them
-takes a bounded part of the member's time.
+The member keeps no queue per agent, only a log position and the frames in flight. New entries are
+sent in rounds whose interval grows with the number of agents, so that serving agents takes a
+bounded share of the member's time.
 """
 
 from __future__ import annotations
@@ -26,21 +26,21 @@ from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.model.errors import BlixardError, Code
 
 BEAT_SECONDS = 1.0
-"""How often an agent hears of its member at least."""
+"""Maximum time between two frames to an agent (the heartbeat interval)."""
 STEP_SECONDS = 0.001
-"""Time between two steps, for each agent: a frame takes about a tenth of it."""
+"""Delay between two rounds, per agent. Sending one frame takes about a tenth of this time."""
 SNAPSHOTS_MAX = 4
-"""How many agents are sent a snapshot at a time; others wait."""
+"""Maximum number of concurrent snapshot transfers to agents. Further transfers wait."""
 
 _log = structlog.get_logger(__name__)
 
 
 class Feeding:
-    """The agents of one member.
+    """Serves the agents that follow one member.
 
-    :param applied: up to where the member's state is.
-    :param changes: grows when another one leads.
-    :param head: who leads now, as news without entries.
+    :param applied: the member's applied index.
+    :param changes: advances when the leader changes.
+    :param head: returns the current leader, term and commit index as `News` without entries.
     """
 
     def __init__(
@@ -71,10 +71,10 @@ class Feeding:
         """See `Inbox.feed`."""
         self._enter()
         _log.info("agent_follows", agent=agent, after=after)
-        told: News | None = None
+        last_sent: News | None = None
         try:
             while not self._closed:
-                heard, head = self._bell.value, self._head()
+                generation, head = self._bell.value, self._head()
                 if after < self._batches.end:
                     try:
                         batch = await self._batches.after(after)
@@ -89,25 +89,28 @@ class Feeding:
                         continue
                     for frame in batch.frames:
                         yield frame
-                    after, told = batch.last, None
+                    after, last_sent = batch.last, None
                     self._keeping.moved(agent, after)
-                elif told is None or (head.leader, head.term) != (told.leader, told.term):
-                    told = head
+                elif last_sent is None or (head.leader, head.term) != (
+                    last_sent.leader,
+                    last_sent.term,
+                ):
+                    last_sent = head
                     for frame in frames(head):
                         yield frame
                 else:
                     with suppress(TimeoutError):
                         async with asyncio.timeout(BEAT_SECONDS):
-                            await self._bell.reach(heard + 1)
+                            await self._bell.reach(generation + 1)
                             continue
-                    told = None
+                    last_sent = None
             raise BlixardError(Code.UNAVAILABLE, "this member is stopping", retry_after=0.1)
         finally:
             self._keeping.end(agent)
             self._leave()
 
     async def close(self) -> None:
-        """Let the agents go to other members."""
+        """End all streams, so that the agents switch to other members."""
         self._closed = True
         self._bell.close()
         await self._rest()
@@ -150,7 +153,7 @@ class Feeding:
         self._bell.advance(self._bell.value + 1)
 
     async def _bring(self, agent: int, newest: SnapshotFile) -> AsyncGenerator[bytes, None]:
-        """Send an agent a snapshot, and signs of life meanwhile."""
+        """Send a snapshot to an agent and yield heartbeat frames during the transfer."""
         sending = spawn(self._send(agent, newest), name="snapshot to agent", on_failure=_told)
         try:
             while not sending.done():
@@ -170,4 +173,4 @@ class Feeding:
 
 
 def _told(error: BaseException) -> None:
-    """Whoever waits for the task hears of it."""
+    """Ignore the error, because `Feeding._bring` raises it from the task's result."""

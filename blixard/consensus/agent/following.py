@@ -1,4 +1,4 @@
-"""Keeps an agent at one member of the log, and goes on at another when that one is gone."""
+"""Keeps an agent connected to one Raft member, and switches to another member on failure."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.consensus.raft.ports import Network
 from blixard.model.errors import BlixardError, Code
 
 SILENCE_SECONDS = 5.0
-"""Of a member that is not heard for so long, several of its beats, an agent thinks no more."""
+"""An agent leaves a member that is silent or leaderless for this long (several heartbeats)."""
 PAUSE_MIN_SECONDS = 0.1
 PAUSE_MAX_SECONDS = 2.0
 
@@ -24,8 +24,11 @@ _log = structlog.get_logger(__name__)
 def order(
     configuration: ConfState, leader: int, left: int, random: Callable[[int], int]
 ) -> list[int]:
-    """The members to try, best first: the leader has enough to do, learners may be cut off without
-    knowing it, and who was just left is not better yet."""
+    """Return the members in the order in which to try them.
+
+    Followers come first. The leader is already busy, a learner may be partitioned without noticing,
+    and the member that just failed (``left``) has probably not recovered yet.
+    """
     members = (*configuration.voters, *configuration.learners)
     place = {
         member: (member == left, member in configuration.learners, member == leader, random(2**32))
@@ -35,12 +38,12 @@ def order(
 
 
 class Following:
-    """The way to the members. `member` is who is followed now, 0 for nobody.
+    """An agent's connection to the members. `member` is the followed member's ID, or 0.
 
-    :param after: up to which entry this agent has the state.
-    :param choose: members to try, best first, given the one that was left last.
-    :param take: hears the news, in order.
-    :param moved: told when `member` has changed.
+    :param after: returns the agent's applied index.
+    :param choose: given the member that failed last, returns the members to try, best first.
+    :param take: called with each update, in order.
+    :param moved: called when `member` changes.
     """
 
     def __init__(
@@ -60,10 +63,10 @@ class Following:
         self._left = NOBODY
         self.member = NOBODY
         self.trouble = "no member of the cluster has been reached yet"
-        """Why no member is followed now; '' while one is."""
+        """The reason why no member is being followed; '' while a member is followed."""
 
     async def run(self) -> None:
-        """Follow, until cancelled."""
+        """Follow members until cancelled."""
         pause = PAUSE_MIN_SECONDS
         while True:
             if await self._round():
@@ -72,7 +75,7 @@ class Following:
             pause = min(2 * pause, PAUSE_MAX_SECONDS)
 
     async def _round(self) -> bool:
-        """Try each member, until one was followed and is lost again; whether one was."""
+        """Try each member. Return True once an established stream ends, False if all tries fail."""
         why = "none is known: this host has to join again"
         for member in self._choose(self._left):
             try:
@@ -90,7 +93,10 @@ class Following:
         return False
 
     async def _follow(self, member: int) -> None:
-        """Take news until there is none any more. :raises BlixardError: why."""
+        """Process a member's updates until the stream fails.
+
+        :raises BlixardError: with the reason for the failure.
+        """
         joiner, now = Joiner(), asyncio.get_running_loop().time
         led = now()
         async with aclosing(self._network.follow(member, self._after())) as frames:

@@ -1,7 +1,7 @@
-"""What a member tells its agents, as frames that are encoded once for all of them.
+"""Encodes a member's updates for its agents as frames that all agents can share.
 
-A frame is a byte that says whether another piece of the same news follows, and bytes. So what is on
-its way to an agent is bounded, whatever the length of an entry.
+A frame is one byte that indicates whether more frames of the same update follow, and then data.
+Framing bounds the bytes in flight to an agent regardless of the size of an entry.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _LAST, _MORE = b"\0", b"\1"
 
 
 class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who leads, as far as the member knows, in which term, and the next committed entries."""
+    """An update: the leader, term and commit index known to a member, and committed entries."""
 
     leader: int = NOBODY
     term: int = 0
@@ -30,22 +30,22 @@ _decoder = msgspec.msgpack.Decoder(News)
 
 
 def frames(news: News) -> tuple[bytes, ...]:
-    """The frames that carry it, in order."""
+    """Encode an update as a sequence of frames."""
     content = _encoder.encode(news)
     pieces = [content[at : at + FRAME_BYTES] for at in range(0, len(content), FRAME_BYTES)]
     return (*(_MORE + piece for piece in pieces[:-1]), _LAST + pieces[-1])
 
 
 class Joiner:
-    """Puts the frames of one member together again."""
+    """Reassembles updates from the frames of one member."""
 
     def __init__(self) -> None:
         self._pieces: list[bytes] = []
 
     def add(self, frame: bytes) -> News | None:
-        """The news that is whole with this frame.
+        """Add a frame. Return the update if the frame completes it, else None.
 
-        :raises BlixardError: INVALID_ARGUMENT for what is none.
+        :raises BlixardError: INVALID_ARGUMENT if the data cannot be decoded.
         """
         self._pieces.append(frame[1:])
         if frame[:1] == _MORE:

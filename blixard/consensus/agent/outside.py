@@ -1,4 +1,4 @@
-"""The members of the log, as a node that is none of them knows them."""
+"""Provides an agent's read-only view of the Raft membership."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Outside:
-    """`blixard.consensus.raft.membership.Membership` of an agent.
+    """Implements `blixard.consensus.raft.membership.Membership` for an agent.
 
-    :param changes: grows with each change of leader, term or configuration.
+    :param changes: advances on each change of leader, term or configuration.
     """
 
     def __init__(self, standing: Callable[[], Standing], changes: Watermark) -> None:
@@ -41,8 +41,10 @@ class Outside:
 
 
 def changed(configuration: ConfState, change: ConfChange) -> ConfState:
-    """The configuration after a committed change, as the members come to it. Raises
-    `ConfChangeRefused` where they refuse it."""
+    """Return the configuration that the members compute from a committed change.
+
+    Raises `ConfChangeRefused` if the members reject the change.
+    """
     tracker = Tracker(0, 1, 0)
     tracker.install(*confchange.restored(tracker, configuration, 0))
     return confchange.apply_change(tracker, change, 0).conf_state

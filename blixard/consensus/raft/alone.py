@@ -1,4 +1,4 @@
-"""The network of a cluster of one."""
+"""Provides the network stub for a single-node cluster."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Alone:
-    """`Network` without anybody."""
+    """A `Network` without peers."""
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
-        """Nobody hears it."""
+        """Discard the messages."""
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
-        """Raises UNAVAILABLE."""
+        """Raise UNAVAILABLE."""
         raise _nobody(to)
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> Placed:
-        """Raises UNAVAILABLE."""
+        """Raise UNAVAILABLE."""
         raise _nobody(to)
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Raises UNAVAILABLE."""
+        """Raise UNAVAILABLE."""
         raise _nobody(to)
 
     async def read_index(self, to: int) -> int:
-        """Raises UNAVAILABLE."""
+        """Raise UNAVAILABLE."""
         raise _nobody(to)
 
 

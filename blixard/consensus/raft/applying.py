@@ -1,4 +1,4 @@
-"""What is agreed on, to the state machine, and its results to who waits for them."""
+"""Applies committed entries to the state machine and passes the results to their proposers."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ _log = structlog.get_logger(__name__)
 
 
 class CannotApply(Exception):
-    """The state machine does not go on: a defect, or a program older than the entry."""
+    """The state machine failed on an entry: a bug, or the entry comes from a newer version."""
 
 
 class Applying:
-    """The state machine of one member, and up to where it is.
+    """A node's state machine and its applied position in the log.
 
-    :param proposals: hears of each entry.
-    :param applied: told how far it is.
-    :param configuration: that of a log without a snapshot.
-    :param slice_entries: so many are applied without a pause of the event loop.
+    :param proposals: notified of each applied entry.
+    :param applied: advanced to the applied index.
+    :param configuration: the Raft configuration to start from if there is no snapshot.
+    :param slice_entries: number of entries to apply before yielding to the event loop.
     """
 
     def __init__(
@@ -57,18 +57,18 @@ class Applying:
         """The last entry applied, and the configuration after it."""
 
     async def recover(self, newest: SnapshotFile | None, log: Worker) -> None:
-        """Go on from the newest snapshot here, if any. Raises INTERNAL where it cannot be read.
+        """Restore the newest local snapshot, if any. Raises INTERNAL if it is unreadable.
 
-        :param log: the thread to read it in.
+        :param log: the thread that reads the snapshot.
         """
         if newest is None:
             return
         self.restore(newest.meta, await log.run(lambda: self.read(newest)))
 
     def read(self, snapshot: SnapshotFile) -> object:
-        """What `restore` takes. Blocking, for seconds where the state is large.
+        """Read and decode a snapshot for `restore`. Blocks for seconds if the state is large.
 
-        Raises INTERNAL for data that the machine cannot read.
+        Raises INTERNAL if the state machine cannot decode the data.
         """
         data = b"".join(snapshot.data())
         if not data:
@@ -83,7 +83,7 @@ class Applying:
             ) from error
 
     def restore(self, meta: SnapshotMeta, state: object) -> None:
-        """Go on from a snapshot; None: it is that of a new cluster, which has no state."""
+        """Continue from a snapshot. ``state`` is None for the empty snapshot of a new cluster."""
         if state is not None:
             self._machine.restore(state, meta.index)
         self.at = meta
@@ -98,10 +98,11 @@ class Applying:
     ) -> None:
         """Apply entries in order.
 
-        :param change: puts a change of the configuration into force.
-        :param go_on: does, in each pause, what need not wait for the rest.
+        :param change: applies a configuration change.
+        :param go_on: called between slices to do work that does not depend on the remaining
+            entries.
 
-        Raises `CannotApply`; nobody hears of the entry then.
+        Raises `CannotApply`. The result of the failed entry is then not reported to its proposer.
         """
         proposals, machine = self._proposals, self._machine
         for count, entry in enumerate(entries, 1):

@@ -1,4 +1,4 @@
-"""A snapshot that comes from another member: its bytes to the disk, then it is delivered."""
+"""Receives a snapshot from another member: writes it to disk, then delivers its SNAP message."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from blixard.model.errors import BlixardError, Code
 T = TypeVar("T")
 
 Deliver = Callable[[], Awaitable[None]]
-"""Gives the message about a snapshot that is here to whom it is for."""
+"""Delivers the SNAP message of a completely received snapshot to the core or the agent."""
 
 
 class Arrivals:
-    """Takes snapshots in, one at a time.
+    """Receives snapshots, one at a time.
 
-    :param beside: the thread of snapshots.
-    :param on_failure: hears of a failed sync.
+    :param beside: the snapshot thread.
+    :param on_failure: called when a sync fails.
     """
 
     def __init__(
@@ -46,15 +46,15 @@ class Arrivals:
         return _Arrival(self, receiver, deliver)
 
     def arrived(self) -> None:
-        """Another one may come in."""
+        """Allow the next snapshot to be received."""
         self._arriving = False
 
     async def run(self, call: Callable[[], T]) -> T:
-        """Run a call in the thread of snapshots."""
+        """Run a call in the snapshot thread."""
         return await self.guarded(self._beside.run(call))
 
     async def guarded(self, work: Awaitable[T]) -> T:
-        """Wait for what ends the process where it fails."""
+        """Await ``work``, treating any exception other than a BlixardError as fatal."""
         try:
             return await work
         except BlixardError:
@@ -65,7 +65,7 @@ class Arrivals:
 
 
 class _Arrival:
-    """`blixard.consensus.raft.ports.Inbound` over a `Receiver`."""
+    """Implements `blixard.consensus.raft.ports.Inbound` on top of a `Receiver`."""
 
     def __init__(self, arrivals: Arrivals, receiver: Receiver, deliver: Deliver) -> None:
         self._arrivals = arrivals

@@ -1,4 +1,4 @@
-"""What callers ask of a node, be it a member of the log or an agent."""
+"""Provides the request methods that Raft members and agents share."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError
 
 
 class Asked(ABC):
-    """Takes down what is wanted, and wakes who carries it out."""
+    """Base class that queues proposals, reads and snapshot requests and wakes their processor."""
 
     _store: Store
     _proposals: Proposals
@@ -23,11 +23,11 @@ class Asked(ABC):
 
     @abstractmethod
     def _wake(self) -> None:
-        """There may be something to do."""
+        """Signal that there may be work to do."""
 
     @property
     def identity(self) -> Identity:
-        """Who this is."""
+        """The identity of this node."""
         return self._store.identity
 
     def submit(self, payload: bytes) -> asyncio.Future[object]:
@@ -47,7 +47,7 @@ class Asked(ABC):
         await self.taking.request()
 
     def refuse(self, error: BlixardError) -> None:
-        """Answer everybody who waits."""
+        """Fail all pending proposals, reads and snapshot requests with ``error``."""
         self._proposals.refuse(error, f"{error.message}; the command may have been carried out")
         self._reads.refuse(error)
         self.taking.refuse(error)

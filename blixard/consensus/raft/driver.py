@@ -1,7 +1,7 @@
-"""The one task that drives a member: it feeds the core, and does what the core wants done.
+"""Runs the task that feeds input to the Raft core and carries out each `Ready`.
 
-While one batch is on its way to the disk the next one gathers, so the cost of a sync is shared by
-all who wait. What other members say meets the core as it comes.
+While one batch is being written to disk the next batch accumulates, so all waiting proposals share
+the cost of a sync. Messages from other members are passed to the core as they arrive.
 """
 
 from __future__ import annotations
@@ -50,10 +50,10 @@ _log = structlog.get_logger(__name__)
 
 
 class Driver:
-    """Everything that changes the core goes through here. For one event loop.
+    """Drives the Raft core of a member. Must be used from a single event loop.
 
-    :param log: the thread of ``store``'s log.
-    :param on_failure: hears of what a member must not outlive. It stops the driver.
+    :param log: the thread that writes ``store``'s log.
+    :param on_failure: called with a fatal error; must halt the driver.
     """
 
     def __init__(
@@ -81,16 +81,16 @@ class Driver:
         self._forwarding = Forwarding(network, proposals, wake=self.wake, on_failure=on_failure)
         self._sending = Sending(store, network, keeping, report=self._sent, on_failure=on_failure)
         self.changes = Watermark()
-        """Grows whenever leader, term or configuration have changed."""
+        """Advances whenever the leader, the term or the configuration changes."""
         self._seen = (NOBODY, 0, applying.at.conf_state)
         self.no_space: BlixardError | None = None
-        """Why the log cannot be written to now."""
+        """The error that currently prevents writing to the log, if any."""
         self._now = asyncio.get_running_loop().time
         self._work = Bell()
         self._stopping = self._halted = False
         self._busy_since = 0.0
         self._led = self._now()
-        # A commit index that alone has moved goes to the disk with the next batch, or when idle.
+        # If only the commit index changed, it is saved with the next batch or when idle.
         self._unsaved: HardState | None = None
         self._idle = False
         self._resting = False
@@ -98,19 +98,19 @@ class Driver:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin to work."""
+        """Start the tick timer and the driver task."""
         self._await_tick()
         self._task = spawn(self._run(), name="consensus-driver", on_failure=self._on_failure)
 
     async def finish(self, patience_seconds: float | None) -> None:
-        """Finish what somebody waits for, for so long at most; None: however long it takes."""
+        """Finish pending requests, waiting at most ``patience_seconds`` (None: no limit)."""
         self._stopping = True
         self.wake()
         if self._task is not None:
             await asyncio.wait([self._task], timeout=patience_seconds)
 
     async def stop(self) -> None:
-        """End at once."""
+        """Stop immediately, without finishing pending requests."""
         self.halt()
         if self._task is not None:
             await asyncio.wait([self._task])
@@ -120,28 +120,29 @@ class Driver:
         await self._sending.close()
 
     def halt(self) -> None:
-        """Write, send and answer nothing more."""
+        """Stop writing, sending and responding."""
         self._halted = self._stopping = True
         self._sending.halt()
         self._work.ring()
 
     def wake(self) -> None:
-        """There may be something to do."""
+        """Signal that there may be work to do."""
         self._work.ring()
 
     def _stir(self) -> None:
-        """Time has passed for the core, or a message met it: mostly, nothing comes of that."""
+        """Wake the task after a tick or a message, but only if there is work, which is rare."""
         if not self._resting or self._idle or self._core.has_ready():
             self.wake()
 
-    # What comes in.
+    # Input.
 
     def receive(
         self, sender: int, messages: Sequence[Message], *, with_snapshot: bool = False
     ) -> None:
-        """Messages of another member meet the core.
+        """Pass messages from another member to the core.
 
-        :param with_snapshot: the snapshot that they speak of is here; else they are dropped.
+        :param with_snapshot: whether the snapshot data is already on disk. If not, SNAP messages
+            are dropped.
         """
         if self._halted:
             return
@@ -164,17 +165,18 @@ class Driver:
         self._stir()
 
     def deliver(self, sender: int, message: Message) -> None:
-        """A message about a snapshot that is here."""
+        """Pass the SNAP message of a completely received snapshot to the core."""
         self.receive(sender, (message,), with_snapshot=True)
 
     def unreachable(self, node: int) -> None:
-        """Messages to a member get lost."""
+        """Report to the core that messages to a member are being lost."""
         self._core.report_unreachable(node)
 
     def place(self, payloads: Sequence[bytes]) -> Placed:
-        """Put commands of another member into the log.
+        """Append commands forwarded by another node to the log.
 
-        Raises UNAVAILABLE, and INVALID_ARGUMENT for one that no log takes: they are not in it.
+        Raises UNAVAILABLE if this member cannot accept proposals, and INVALID_ARGUMENT for an
+        invalid payload. In both cases none of the commands is in the log.
         """
         for payload in payloads:
             check_payload(payload)
@@ -193,8 +195,8 @@ class Driver:
         self.wake()
 
     def _await_tick(self) -> None:
-        # The next one only after this one: after a stall (of the event loop, of the whole host)
-        # the ticks that were missed do not come at once. What was sent meanwhile is heard first.
+        # Schedule each tick relative to the previous tick. After a stall of the event loop or the
+        # host, missed ticks then do not fire in a burst, and queued messages are handled first.
         self._timer = asyncio.get_running_loop().call_later(self._options.tick_seconds, self._tick)
 
     def _tick(self) -> None:
@@ -218,12 +220,12 @@ class Driver:
         self._idle = self._unsaved is not None
         self._stir()
 
-    # What goes on.
+    # Main loop.
 
     async def _run(self) -> None:
         core, work = self._core, self._work
         while not self._halted:
-            # Cleared before looking: whatever arrives while we work sets it again.
+            # Clear before checking for work, so that input arriving meanwhile rings again.
             work.clear()
             self._ask()
             if self._proposals.queued and core.role is _LEADER:
@@ -240,7 +242,7 @@ class Driver:
             elif self._idle:
                 await self._save_commit()
             else:
-                # Who waits may have to be tried again.
+                # While requests are queued, every tick and message must wake the task to retry.
                 self._resting = not (
                     self._proposals.queued or self._reads.pending or self._stopping
                 )
@@ -248,7 +250,7 @@ class Driver:
                 self._resting = False
 
     def _ask(self) -> None:
-        """Ask the leader, this member or another one, for what is wanted here."""
+        """Start a read round and, if another member is the leader, forward queued proposals."""
         core = self._core
         self._reads.begin(core.read_index)
         if self._proposals.queued and core.role is not _LEADER and core.leader != NOBODY:
@@ -259,19 +261,19 @@ class Driver:
         try:
             index = self._core.propose_many([proposal.payload for proposal in batch])
         except ProposalDropped:
-            # Leadership is on its way to somebody else, or much waits to be agreed on.
+            # A leadership transfer is in progress, or too many entries are uncommitted.
             self._proposals.put_back(batch)
         else:
             self._proposals.place(Placed(self._core.term, index), batch)
 
     async def _carry_out(self, ready: Ready) -> None:
-        """The steps of `Ready`, in its order."""
+        """Carry out the steps of a `Ready` in the order that it prescribes."""
         self._look_around()
         committed = ready.committed_entries
         if ready.must_sync or ready.snapshot is not None:
             self._sending.send(ready.messages_before_sync)
             saving = self._log.run(self._save(ready))
-            # What was on the disk before need not wait for the rest.
+            # Committed entries that are already on disk can be applied during the write.
             known = _before(committed, ready.entries)
             if known:
                 await self._apply(committed[:known])
@@ -281,8 +283,8 @@ class Driver:
                 return
             ready = saved
             if ready.snapshot is not None:
-                # Before it is acknowledged: a large one keeps a member busy for seconds, in which
-                # nobody should count on a vote that it gets for having caught up.
+                # Install before acknowledging. A large snapshot keeps a member busy for seconds,
+                # and it must not look caught up and be promoted to voter meanwhile.
                 await self._install(ready.snapshot)
             self._sending.send(ready.messages_after_sync)
         else:
@@ -303,14 +305,15 @@ class Driver:
             self._taking.count(len(entries), sum([len(entry.data) for entry in entries]))
 
     def _change(self, change: ConfChange) -> ConfState:
-        # Who is removed has to hear of it while there is a way there.
+        # Flush held messages first: a removed member must learn of its removal while it is still
+        # reachable.
         self._sending.release()
         return self._core.apply_conf_change(change)
 
     async def _attend(self, call: asyncio.Future[T], *, early: bool = False) -> T:
-        """Wait for a call that blocks, and do what need not wait for it.
+        """Wait for a blocking call while doing work that does not depend on it.
 
-        :param early: what is agreed on meanwhile may be applied.
+        :param early: whether entries that are committed meanwhile may be applied.
         """
         call.add_done_callback(lambda _: self._work.ring())
         while not call.done():
@@ -324,19 +327,19 @@ class Driver:
         return call.result()
 
     def _go_on(self) -> None:
-        """Messages and reads that do not depend on the Ready under way."""
+        """Process messages and reads that do not depend on the `Ready` in progress."""
         if self._halted:
             return
         self._ask()
         self._reads.agreed(self._core.early_reads())
         self._reads.applied(self._applying.applied.value)
-        # Who cannot write shall not lead for ever.
+        # A leader that cannot write stops sending, so that another member gets elected.
         stalled = self._now() - self._busy_since > self._options.stall_seconds
         if self.no_space is None and not stalled:
             self._sending.send(self._core.early_messages())
 
     def _look_around(self) -> None:
-        """Tell who asks of another leader, term or configuration."""
+        """Notify watchers if the leader, the term or the configuration has changed."""
         core = self._core
         now = (core.leader, core.term, self._applying.at.conf_state)
         if now == self._seen:
@@ -348,7 +351,7 @@ class Driver:
         self._seen = now
         self.changes.advance(self.changes.value + 1)
 
-    # What goes to the disk.
+    # Persistence.
 
     def _save(self, ready: Ready) -> Callable[[], None]:
         return partial(
@@ -362,8 +365,10 @@ class Driver:
     async def _saved(
         self, ready: Ready, saving: asyncio.Future[None], *, early: bool
     ) -> Ready | None:
-        """Wait until a Ready is durable, trying again where there is no space for it. What is left
-        of it to do; None when the driver ends before."""
+        """Wait until a `Ready` is durable, retrying while the disk is full.
+
+        Returns the part of the `Ready` that remains to be done, or None if the driver halts first.
+        """
         while True:
             try:
                 await self._attend(saving, early=early)
@@ -384,7 +389,7 @@ class Driver:
                 return None if self._halted else ready
 
     async def _await_space(self, error: BlixardError) -> None:
-        """Answer who waits; with the next who comes, or at the next tick, it is tried again."""
+        """Fail pending requests, then wait for the next request or tick before a retry."""
         if self.no_space is None:
             _log.error("no_space_for_the_log", reason=str(error))
         self.no_space = error
@@ -417,7 +422,7 @@ class Driver:
 
 
 def _before(committed: Sequence[Entry], new: Sequence[Entry]) -> int:
-    """How many of the committed entries come before the new ones."""
+    """Return the number of committed entries that precede the new entries."""
     if not committed or not new:
         return len(committed)
     return min(len(committed), max(0, new[0].index - committed[0].index))

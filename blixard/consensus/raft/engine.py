@@ -1,4 +1,4 @@
-"""The consensus engine of a cluster's node: Raft over its files and the network, or an agent."""
+"""Implements `Consensus` with embedded Raft, running the node as a Raft member or as an agent."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ _log = structlog.get_logger(__name__)
 
 
 class RaftEngine:
-    """`Consensus`, `Inbox` and `Membership` of one node. For one event loop, started once.
+    """Implements `Consensus`, `Inbox` and `Membership` for one node.
 
-    Whether the node is a member of the log or an agent stands with its identity on the disk.
+    Must be used from a single event loop and can be started only once. The identity stored on disk
+    determines whether the node is a Raft member or an agent.
     """
 
     def __init__(
@@ -48,17 +49,18 @@ class RaftEngine:
         before_snapshot: Callable[[int], None] = lambda index: None,
         worker: Callable[[str], Worker] = WorkerThread,
     ) -> None:
-        """
-        :param machine: the state, empty; `start` fills it.
-        :param open_store: blocking; opens this member's directory, and makes it where it is new.
-        :param random: gives a number from 0 to n - 1 for n.
-        :param name_of: the name of a member by its id.
-        :param on_fatal: ends the process. When it returns, as in a test, the engine is halted:
-            nothing more is written, sent or acknowledged.
-        :param before_snapshot: blocking, in a thread: makes durable what others derived from
-            the entries up to an index, before a snapshot takes these out of the log. An OSError
-            keeps the log as it is.
-        :param worker: makes a thread of that name.
+        """Create an engine that is not yet started.
+
+        :param machine: an empty state machine, which `start` fills.
+        :param open_store: opens this node's directory, creating it if necessary. Blocking.
+        :param random: given n, returns a random number from 0 to n - 1.
+        :param name_of: returns the name of a member, given its ID.
+        :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
+            writes, sends and acknowledges nothing more.
+        :param before_snapshot: makes data derived from the entries up to an index durable before a
+            snapshot removes those entries from the log. Runs in a thread and may block. If it
+            raises OSError, the log is not compacted.
+        :param worker: creates a worker thread with the given name.
         """
         self._machine = machine
         self._network = network
@@ -76,11 +78,14 @@ class RaftEngine:
         self._store: Store | None = None
         self._member: Member | Agent | None = None
 
-    # Its life.
+    # Lifecycle.
 
     async def start(self) -> None:
-        """See `Consensus.start`. One member of several serves with what it has; a read brings it
-        up to what the others know."""
+        """See `Consensus.start`.
+
+        In a cluster of several members, the node starts serving from its local state. A
+        linearizable read waits until the node has caught up.
+        """
         if self._phase is not Phase.NEW:
             raise self._not_serving(Code.FAILED_PRECONDITION)
         self._phase = Phase.STARTING
@@ -105,7 +110,7 @@ class RaftEngine:
             if self._failure:
                 raise BlixardError(Code.INTERNAL, self._failure)
         except BaseException:
-            if not opening.done():  # cancelled: the thread is still at it
+            if not opening.done():  # cancelled while the thread is still opening the store
                 await asyncio.wait([opening])
             if not opening.cancelled() and opening.exception() is None:
                 self._store = opening.result()
@@ -114,8 +119,10 @@ class RaftEngine:
         self._phase = Phase.SERVING
 
     async def stop(self) -> None:
-        """See `Consensus.stop`. Who leads hands over first. May be called again, also after a
-        cancelled call."""
+        """See `Consensus.stop`.
+
+        A leader transfers leadership first. May be called again, including after a cancelled call.
+        """
         if self._phase is Phase.SERVING:
             self._phase = Phase.STOPPING
         if self._phase is Phase.STOPPING and self._member is not None:
@@ -137,14 +144,14 @@ class RaftEngine:
             self._phase = Phase.STOPPED
 
     def _halt(self, cause: BaseException) -> None:
-        """End the process; what follows happens only when `on_fatal` returns."""
+        """Terminate the process, or leave the engine halted if `on_fatal` returns."""
         if self._phase in (Phase.HALTED, Phase.STOPPED):
             return
         starting = self._phase is Phase.STARTING
         self._phase, self._failure = Phase.HALTED, _describe(cause)
         if self._member is not None:
             self._member.halt()
-        if not starting:  # else `start` raises it
+        if not starting:  # during startup, `start` raises the failure instead
             try:
                 _log.critical("consensus_halted", exc_info=cause)
             finally:
@@ -168,8 +175,10 @@ class RaftEngine:
         return await self.submit(payload)
 
     def submit(self, payload: bytes) -> asyncio.Future[object]:
-        """As `propose`, for who has many commands and wants to wait for all of them together: a
-        future costs less than a task."""
+        """Propose a command and return a future for its result.
+
+        Cheaper than a task per `propose` call for a caller that awaits many commands together.
+        """
         return self._serving().submit(payload)
 
     async def read_index(self) -> int:
@@ -201,12 +210,12 @@ class RaftEngine:
 
     @property
     def identity(self) -> Identity:
-        """Which member of which cluster this is; known once it has started."""
+        """The cluster ID and node ID of this node. Available once the engine has started."""
         return self._serving().identity
 
     @property
     def trouble(self) -> str:
-        """Why this node does not hear of changes; '' where it does, or is a member of the log."""
+        """The reason why this agent receives no updates; '' if it does, or on a Raft member."""
         return self._member.trouble if isinstance(self._member, Agent) else ""
 
     # `Membership`.
@@ -234,7 +243,7 @@ class RaftEngine:
     # `Inbox`.
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """See `Inbox`. Before `start` and after `stop`, messages are lost."""
+        """See `Inbox`. Messages are dropped before `start` and after `stop`."""
         if self._member is not None:
             self._member.receive(sender, messages)
 

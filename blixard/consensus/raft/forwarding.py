@@ -1,4 +1,4 @@
-"""Proposals made where nobody leads: to the leader, one batch at a time while the next gathers."""
+"""Forwards proposals to the leader, one batch at a time while the next batch accumulates."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError
 
 
 class Forwarding:
-    """Asks a leader for places. After a refusal it rests until `resume`."""
+    """Sends queued proposals to the leader. After a rejection, pauses until `resume` is called."""
 
     def __init__(
         self,
@@ -28,11 +28,11 @@ class Forwarding:
         self._wake = wake
         self._on_failure = on_failure
         self._resting = False
-        # By leader: one that does not answer does not hold up what its successor can take.
+        # Keyed by leader, so that an unresponsive leader does not delay batches for its successor.
         self._asking: dict[int, asyncio.Task[None]] = {}
 
     def forward(self, leader: int) -> None:
-        """Send what is queued, unless that leader has not answered the last batch yet."""
+        """Send the queued proposals, unless a batch sent to this leader is still unanswered."""
         if self._resting or leader in self._asking or not self._proposals.queued:
             return
         self._proposals.ask()
@@ -43,11 +43,11 @@ class Forwarding:
         )
 
     def resume(self) -> None:
-        """Some time has passed, or somebody else leads."""
+        """Allow forwarding again, after a tick or a leader change."""
         self._resting = False
 
     async def close(self) -> None:
-        """Wait for nobody any more."""
+        """Cancel all requests in flight."""
         tasks = list(self._asking.values())
         for task in tasks:
             task.cancel()
@@ -57,14 +57,14 @@ class Forwarding:
     async def _ask(self, leader: int, batch: list[Proposal]) -> None:
         proposals = self._proposals
         try:
-            place = await self._network.propose(leader, [one.payload for one in batch])
+            place = await self._network.propose(leader, [proposal.payload for proposal in batch])
         except BlixardError as error:
             if error.retry_after is None:
                 _fail(batch, f"the way to the leader broke: {error}")
             else:
                 self._resting = True
                 proposals.put_back(batch)
-        except BaseException:  # cancelled, or a defect
+        except BaseException:  # cancellation or a bug
             _fail(batch, "this node is stopping")
             raise
         else:

@@ -1,7 +1,7 @@
-"""How much of the log stays for those who are sent a snapshot: they go on with what follows it.
+"""Limits log compaction so that a node receiving a snapshot can continue from the log.
 
-Where snapshots are made faster than one is sent, the log would else be gone beyond the one that has
-arrived, and another one would have to be sent, for ever.
+Without this limit, if snapshots are taken faster than they can be sent, the entries after a
+received snapshot would already be compacted, and the node would need new snapshots forever.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 TRIMS_MAX = 32
-"""So often the log stays long for a node, then it is given up: the disk has an end."""
+"""Number of compactions that one node may hold back. Bounds the disk space used by the log."""
 
 
 @dataclass
@@ -20,26 +20,26 @@ class _Need:
 
 
 class Keeping:
-    """By the number of a node: the entry after which it needs the log."""
+    """Tracks, by node ID, the index after which each node still needs the log."""
 
     def __init__(self) -> None:
         self._needs: dict[int, _Need] = {}
 
     def begin(self, node: int, after: int) -> None:
-        """A node is sent the snapshot at that entry."""
+        """Record that a node is being sent the snapshot at index ``after``."""
         self._needs[node] = _Need(after)
 
     def end(self, node: int) -> None:
-        """It did not get it, or goes its own way."""
+        """Stop retaining entries for a node, because its transfer failed or it has left."""
         self._needs.pop(node, None)
 
     def moved(self, node: int, index: int) -> None:
-        """It has the log up to there, or up to the snapshot that it is sent if that is more."""
+        """Record that a node has the log up to ``index``. A lower index changes nothing."""
         if (need := self._needs.get(node)) is not None:
             need.after = max(need.after, index)
 
     def known(self, has: Mapping[int, int]) -> None:
-        """Up to where all nodes have the log. Others need nothing from here any more."""
+        """Update each node from its match index in ``has``, and forget nodes not listed there."""
         for node in tuple(self._needs):
             if node in has:
                 self.moved(node, has[node])
@@ -47,7 +47,7 @@ class Keeping:
                 self.end(node)
 
     def trim(self, index: int) -> int:
-        """Up to where the log may be trimmed, of what a snapshot at ``index`` makes superfluous."""
+        """Return the index up to which the log may be compacted after a snapshot at ``index``."""
         for node, need in tuple(self._needs.items()):
             need.trims += 1
             if need.after >= index or need.trims > TRIMS_MAX:

@@ -1,4 +1,4 @@
-"""The parts of a running member, joined over its open files."""
+"""Assembles the components of a running Raft member on top of its open store."""
 
 from __future__ import annotations
 
@@ -33,10 +33,11 @@ _log = structlog.get_logger(__name__)
 
 
 class Member(Asked):
-    """One member from its start to its end. For the parameters see `RaftEngine`.
+    """A running Raft member. See `RaftEngine` for the remaining parameters.
 
-    :param log: the thread of the log. :param beside: that of snapshots.
-    :param on_failure: hears of what a member must not outlive, and calls `halt`.
+    :param log: the log thread.
+    :param beside: the snapshot thread.
+    :param on_failure: called with a fatal error; must call `halt`.
     """
 
     def __init__(
@@ -106,12 +107,12 @@ class Member(Asked):
             on_failure=on_failure,
         )
 
-    # Its life.
+    # Lifecycle.
 
     async def recover(self) -> None:
-        """Apply what is known to be agreed on. For the only voter that is all there is.
+        """Apply the entries known to be committed. A sole voter also commits the rest of its log.
 
-        Raises as `Consensus.start` does.
+        Raises the same errors as `Consensus.start`.
         """
         await self._applying.recover(self._store.newest, self._log)
         began_at = self._applying.at.index
@@ -123,25 +124,27 @@ class Member(Asked):
         _log.info("consensus_recovered", snapshot=began_at, applied=self._applying.at.index)
 
     async def finish(self) -> None:
-        """Hand leadership over, and finish what others wait for; of several members, for a while
-        only: there may be no majority."""
+        """Transfer leadership and finish pending requests.
+
+        Unless this member is the sole voter, the wait is limited because there may be no quorum.
+        """
         if heir := self.members.heir():
             with suppress(BlixardError):
                 await self.members.transfer(heir)
         await self.driver.finish(None if self._alone else self._options.stall_seconds)
 
     async def stop(self) -> None:
-        """End at once."""
+        """Stop immediately, without finishing pending requests."""
         await self._feeding.close()
         await self.driver.stop()
         await self.taking.drain()
 
     def halt(self) -> None:
-        """Write, send and answer nothing more."""
+        """Stop writing, sending and responding."""
         self.driver.halt()
 
     def refuse(self, error: BlixardError) -> None:
-        """Answer everybody who waits."""
+        """Fail all pending requests and end all membership watches."""
         super().refuse(error)
         self.driver.changes.close()
 
@@ -151,7 +154,7 @@ class Member(Asked):
         own = self._store.identity.node_id
         return configuration.voters == (own,) and not configuration.voters_outgoing
 
-    # What it is asked.
+    # Requests from other nodes.
 
     async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
         """See `Inbox.open_snapshot`."""
@@ -181,13 +184,14 @@ class Member(Asked):
         self.driver.wake()
 
     def _trim(self, index: int) -> int:
-        progress = self._core.status().progress  # empty where another one leads: it sends now
-        self._for_members.known({node: one.match for node, one in progress.items()})
+        progress = self._core.status().progress  # empty unless leader; only it sends snapshots
+        self._for_members.known({node: peer.match for node, peer in progress.items()})
         return min(self._for_members.trim(index), self._for_agents.trim(index))
 
     def _head(self) -> News:
         status = self._core.basic_status()
-        # A learner that was cut off or removed does not notice; its agents have to.
+        # A partitioned or removed learner keeps its last known leader. Report no leader after a
+        # long silence, so that the learner's agents switch to another member.
         heard = self._core.silent_ticks <= 2 * self._options.election_ticks
         leader = status.soft_state.leader if heard else NOBODY
         return News(leader, status.hard_state.term, status.hard_state.commit)

@@ -1,4 +1,4 @@
-"""The members of the log, seen and changed through the core: `Membership` without the engine."""
+"""Reads and changes Raft membership through the core."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _LEADER = Role.LEADER
 
 
 class Members:
-    """`blixard.consensus.raft.membership.Membership` over one core.
+    """Implements `blixard.consensus.raft.membership.Membership` on top of a Raft core.
 
-    :param changes: grows with each change of leader, term or configuration.
-    :param transfer_seconds: how long whoever is to lead may take.
+    :param changes: advances on each change of leader, term or configuration.
+    :param transfer_seconds: timeout for a leadership transfer.
     """
 
     def __init__(
@@ -60,8 +60,8 @@ class Members:
         """See `Membership`."""
         own = self._core.status().basic.id
         return {
-            node: Following(matched=seen.match, active=seen.answers or node == own)
-            for node, seen in self._core.status().progress.items()
+            node: Following(matched=progress.match, active=progress.answers or node == own)
+            for node, progress in self._core.status().progress.items()
         }
 
     async def change(self, change: ConfChange) -> ConfState:
@@ -95,8 +95,8 @@ class Members:
         self._wake()
         try:
             async with asyncio.timeout(self._transfer_seconds):
-                async for now in self.standings():
-                    if now.leader not in (0, before.node):
+                async for standing in self.standings():
+                    if standing.leader not in (0, before.node):
                         return
         except TimeoutError:
             pass
@@ -105,14 +105,14 @@ class Members:
         )
 
     def heir(self) -> int:
-        """Who could take over at once; 0 where nobody can, or where this member does not lead."""
-        now = self.standing()
-        able = [
-            (seen.matched, node)
-            for node, seen in self.following().items()
-            if seen.active and node != now.node and node in now.configuration.voters
+        """Return the most up-to-date other active voter; 0 if there is none or on a non-leader."""
+        standing = self.standing()
+        candidates = [
+            (progress.matched, node)
+            for node, progress in self.following().items()
+            if progress.active and node != standing.node and node in standing.configuration.voters
         ]
-        return max(able)[1] if able else 0
+        return max(candidates)[1] if candidates else 0
 
     def _require_lead(self, what: str) -> None:
         if self._core.role is not _LEADER:

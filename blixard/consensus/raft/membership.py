@@ -1,4 +1,4 @@
-"""What the cluster's life needs of the Raft engine, beside the port that every engine has."""
+"""Defines the membership interface that the Raft engine offers in addition to `Consensus`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.consensus.core.messages import ConfChange, ConfState
 
 
 class Standing(msgspec.Struct, frozen=True, kw_only=True):
-    """Where this node stands now. `leader` is 0 where it knows of none."""
+    """The current Raft status of this node. `leader` is 0 if no leader is known."""
 
     node: int
     leader: int
@@ -22,44 +22,44 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def leads(self) -> bool:
-        """Whether this node leads."""
+        """Whether this node is the leader."""
         return self.leader == self.node
 
 
 class Following(msgspec.Struct, frozen=True, kw_only=True):
-    """What the leader knows of a member: the last entry it surely has, whether it answers."""
+    """The leader's view of a member: its match index and whether it responds."""
 
     matched: int
     active: bool
 
 
 class Membership(Protocol):
-    """The members of the log, by node id."""
+    """Access to the Raft members, which are identified by node ID."""
 
     def standing(self) -> Standing:
-        """As of now."""
+        """Return the current status."""
         ...
 
     def standings(self) -> AsyncIterator[Standing]:
-        """Now, then whenever leader, term or configuration have changed; ends with the engine."""
+        """Yield the status now and on each leader, term or configuration change until shutdown."""
         ...
 
     def following(self) -> Mapping[int, Following]:
-        """Of each member, at the leader; empty elsewhere."""
+        """Return each member's replication progress; empty unless this node is the leader."""
         ...
 
     async def change(self, change: ConfChange) -> ConfState:
-        """Change the configuration; returns the new one when it is applied here.
+        """Change the configuration and return the new configuration once it is applied locally.
 
-        Raises FAILED_PRECONDITION where this node does not lead, CONFLICT while another change is
-        under way or where it does not fit, UNAVAILABLE when leadership was lost meanwhile.
+        Raises FAILED_PRECONDITION if this node is not the leader, CONFLICT if another change is in
+        progress or the change is invalid, and UNAVAILABLE if leadership is lost meanwhile.
         """
         ...
 
     async def transfer(self, to: int) -> None:
-        """Hand leadership over to a voter; returns when another one leads.
+        """Transfer leadership to a voter and return once another member is the leader.
 
-        Raises FAILED_PRECONDITION where this node does not lead or `to` is no voter, UNAVAILABLE
-        when it could not take over in time.
+        Raises FAILED_PRECONDITION if this node is not the leader or `to` is not a voter, and
+        UNAVAILABLE if the transfer times out.
         """
         ...

@@ -1,7 +1,7 @@
-"""News of entries that are agreed on, which the next append takes along if one leaves soon.
+"""Delays commit index updates briefly so that they can be piggybacked on the next append.
 
-A leader that is written to one command at a time would else send every member two messages a
-command, and get two answers (docs/decisions/043).
+Otherwise a leader that receives one command at a time would send each member two messages per
+command and receive two responses (docs/decisions/043).
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from collections.abc import Iterable
 from blixard.consensus.core.messages import Message, MessageKind
 
 HOLD_SECONDS = 0.002
-"""How long news wait at most: about what a command takes."""
+"""Maximum delay of a commit index update: roughly the latency of one command."""
 
 _APP = MessageKind.APP
 
 
 class News:
-    """Appends without entries, held back by the member that they are for. Pure."""
+    """Holds back appends without entries, at most one per recipient. Performs no I/O."""
 
     def __init__(self) -> None:
         self._held: dict[int, Message] = {}
@@ -28,11 +28,11 @@ class News:
         return bool(self._held)
 
     def awaited(self, index: int) -> None:
-        """Another member has a caller who waits for that entry: who brings news of it does not."""
+        """Record that a caller on another node awaits ``index``, so its commit is not delayed."""
         self._awaited = max(self._awaited, index)
 
     def sift(self, messages: Iterable[Message]) -> list[Message]:
-        """What is to leave now, in order. The rest is held."""
+        """Return the messages to send now, in order, and hold back the rest."""
         leaving: list[Message] = []
         for message in messages:
             node = message.to
@@ -40,7 +40,7 @@ class News:
                 if node in self._held:
                     leaving.append(self._held.pop(node))
             elif message.entries or self._told.get(node, 0) < self._awaited:
-                self._held.pop(node, None)  # this one says as much
+                self._held.pop(node, None)  # superseded by this message
                 self._told[node] = message.commit
             else:
                 self._held[node] = message
@@ -49,6 +49,6 @@ class News:
         return leaving
 
     def take(self) -> list[Message]:
-        """All that is held: it is held no more."""
+        """Remove and return all held messages."""
         held, self._held = self._held, {}
         return list(held.values())

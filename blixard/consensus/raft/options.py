@@ -1,4 +1,4 @@
-"""How the Raft engine behaves. All members of a cluster should be given the same times."""
+"""Defines the tuning options of the Raft engine. All members should use the same timings."""
 
 from __future__ import annotations
 
@@ -9,44 +9,45 @@ MIB = 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """Times, and limits of memory and disk; each limit is a bound, none a target."""
+    """Timings and limits on memory and disk use. Each limit is an upper bound, not a target."""
 
     tick_seconds: float = 0.1
-    """One step of the core's clock, and the time between two heartbeats."""
+    """Duration of one tick of the core's clock, which is also the heartbeat interval."""
 
     election_ticks: int = 10
-    """Ticks without a leader before an election; up to twice as many, by chance."""
+    """Minimum election timeout in ticks. The actual timeout is random, up to twice this value."""
 
     patience_seconds: float = 10.0
     """How long a proposal or a read waits for a leader."""
 
     stall_seconds: float = 5.0
-    """How long a leader whose disk or state machine is busy still sends: a disk that hangs for
-    longer costs the lead."""
+    """How long a leader keeps sending while its disk or state machine is busy. A leader whose disk
+    hangs for longer loses leadership.
+    """
 
     snapshot_entries: int = 10_000
-    """Entries since the last snapshot that make the next one due."""
+    """Number of entries since the last snapshot that triggers the next snapshot."""
 
     snapshot_bytes: int = 64 * MIB
-    """Payload bytes since the last snapshot that make the next one due."""
+    """Payload bytes since the last snapshot that trigger the next snapshot."""
 
     queue_entries: int = 8_192
-    """Proposals that may wait for a place in the log; beyond it they are refused."""
+    """Maximum number of proposals waiting to be appended. Further proposals are rejected."""
 
     queue_bytes: int = 64 * MIB
-    """Payload bytes that may wait for a place in the log."""
+    """Maximum payload bytes waiting to be appended."""
 
     batch_entries: int = 512
-    """Proposals that are put into the log together."""
+    """Maximum number of proposals appended in one batch."""
 
     batch_bytes: int = 8 * MIB
-    """Payload bytes that are put into the log together; a single larger entry still goes alone."""
+    """Maximum payload bytes in one batch. A larger entry forms a batch of its own."""
 
     message_bytes: int = MIB
-    """Entries that are sent in one message; one entry always fits."""
+    """Maximum bytes of entries in one message. A message can always hold one entry."""
 
     apply_bytes: int = MIB // 4
-    """Entries that are applied before the core's next batch of work."""
+    """Maximum bytes of entries applied per `Ready`."""
 
     slice_entries: int = 64
-    """Entries that are applied without a pause of the event loop."""
+    """Number of entries applied before yielding to the event loop."""

@@ -1,4 +1,4 @@
-"""What the Raft engine asks of the network between members, and what the network brings it.
+"""Defines the interfaces between the Raft engine and the transport between members.
 
 A transport implements `Network` and calls an `Inbox`. Both run on the event loop.
 """
@@ -16,10 +16,10 @@ from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 
 
 class Placed(msgspec.Struct, frozen=True, array_like=True):
-    """Where the leader's log has commands that were proposed together: side by side from `index`.
+    """The position of a batch of commands in the leader's log: consecutive entries from `index`.
 
-    They are committed if the entries there turn out to have this `term`, and never will be if
-    others do.
+    The commands are committed if the entries committed at those indexes have this `term`. Otherwise
+    the commands will never be committed.
     """
 
     term: int
@@ -27,95 +27,96 @@ class Placed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Network(Protocol):
-    """The way to the other members, by node id."""
+    """Outgoing communication with the other members, addressed by node ID."""
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
-        """Take messages for one member and return at once.
+        """Queue messages for one member and return immediately.
 
-        They arrive in order, but that a heartbeat passes by what is longer and replaces one that
-        still waits. Or they are lost: then `Inbox.unreachable` is told, later, once for a break.
-        What is queued for a member is bounded; beyond that messages are lost too.
+        Messages arrive in order, except that a heartbeat may overtake larger messages and replaces
+        a heartbeat that is still queued. Messages can be lost; `Inbox.unreachable` is then called
+        later, once per interruption. Each member's queue is bounded, and overflow is dropped too.
         """
         ...
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
-        """Bring a member the bytes of a snapshot, and then the SNAP message that speaks of it.
+        """Send a member the data of a snapshot, followed by the SNAP message that describes it.
 
-        Goes on where an earlier attempt broke off. Returns when the other side has handed the
-        message to its core. Raises a BlixardError when it could not.
+        Resumes an interrupted transfer. Returns when the receiver has passed the message to its
+        core. Raises a BlixardError on failure.
         """
         ...
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> Placed:
-        """Have the member that leads put commands into its log.
+        """Ask the leader to append commands to its log.
 
-        Raises UNAVAILABLE when it does not lead or cannot be reached. Where `retry_after` is set
-        they are surely not in the log; else that is not known.
+        Raises UNAVAILABLE if the member is not the leader or is unreachable. If `retry_after` is
+        set, the commands are definitely not in the log. Otherwise the outcome is unknown.
         """
         ...
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
-        """What a member tells an agent that has the state up to an entry: see `Inbox.feed`.
+        """Stream a member's updates to an agent that has applied up to ``after``.
 
-        Raises UNAVAILABLE when that member is gone, or is none.
+        See `Inbox.feed`. Raises UNAVAILABLE if the node is unreachable or is not a Raft member.
         """
         ...
 
     async def read_index(self, to: int) -> int:
-        """Ask a member up to where everything is agreed on: as `Consensus.read_index` there."""
+        """Call `Consensus.read_index` on a member and return the result."""
         ...
 
 
 class Inbound(Protocol):
-    """A snapshot on its way in. Each call does its blocking work outside the event loop."""
+    """An incoming snapshot. Each call does its blocking work outside the event loop."""
 
     @property
     def offset(self) -> int:
-        """How many bytes are here: where the sender is to go on."""
+        """The number of bytes received so far, which is where the sender must resume."""
         ...
 
     async def write(self, offset: int, piece: bytes) -> None:
-        """Add the bytes at `offset`. Raises as `Receiver.write`."""
+        """Write the bytes at `offset`. Raises the same errors as `Receiver.write`."""
         ...
 
     async def finish(self) -> None:
-        """Verify all of it and hand the message to the core. Raises as `Receiver.finish`."""
+        """Verify the snapshot and pass its message to the core. Raises like `Receiver.finish`."""
         ...
 
     async def close(self) -> None:
-        """Let the files go; what is here is gone on with next time."""
+        """Close the files. Partial data is kept so that the transfer can resume."""
         ...
 
 
 class Inbox(Protocol):
-    """What a transport calls when something has come from another member, already authenticated."""
+    """The methods that a transport calls for authenticated input from another node."""
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """Messages of a member, in order. Those that claim another sender are dropped."""
+        """Handle a member's messages in order, dropping any that name a different sender."""
         ...
 
     def unreachable(self, node: int) -> None:
-        """What was sent to a member last may be lost."""
+        """Report that the latest messages to a member may have been lost."""
         ...
 
     async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
-        """Take a snapshot in. Raises UNAVAILABLE while another one comes in."""
+        """Start receiving a snapshot. Raises UNAVAILABLE while another is being received."""
         ...
 
     async def place(self, payloads: Sequence[bytes]) -> Placed:
-        """Commands that another member proposes here: see `Network.propose`.
+        """Append commands forwarded by another node. See `Network.propose`.
 
-        For each member one call after the other, in the order in which it proposed them.
+        Calls for the same sender must be sequential, in the order of proposal.
         """
         ...
 
     def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Frames of `blixard.consensus.agent.news` for a node that follows this member: committed
-        entries behind that one, and who leads. A snapshot is sent beside, where the log does not
-        reach back that far.
+        """Yield `blixard.consensus.agent.news` frames for an agent that follows this member.
 
-        Each frame is asked for when there is room for it. Goes on until closed; raises UNAVAILABLE
-        when this member is stopping, or is none.
+        The frames carry the current leader and the committed entries after ``after``. If those
+        entries have been compacted, a snapshot is sent separately.
+
+        The transport requests each frame when it can send it. The stream continues until closed.
+        Raises UNAVAILABLE if this node is stopping or is not a Raft member.
         """
         ...
 

@@ -1,7 +1,7 @@
-"""Proposals on their way: first for a place in the log, then for the entry there to be applied.
+"""Tracks proposals while they wait to be appended to the log and then to be applied.
 
-A leader's entry of term t at index i is lost for sure once an entry of a later term is applied
-and it was not: terms never fall along a log. Then its command is proposed again.
+Terms never decrease along a log. An unapplied entry of term t is therefore definitely lost once an
+entry of a later term is applied, and its command is then proposed again.
 """
 
 from __future__ import annotations
@@ -22,8 +22,10 @@ RESULTS_MAX = 65_536
 
 
 class Proposal:
-    """What a proposer waits for, since when. ``payload`` is empty for what is not to be proposed
-    again: a change of the configuration."""
+    """A pending proposal, with the future for its result and its submission time.
+
+    ``payload`` is empty for a configuration change, which must not be proposed again.
+    """
 
     __slots__ = ("payload", "result", "since")
 
@@ -33,18 +35,18 @@ class Proposal:
         self.since = since
 
     def answer(self, result: object) -> None:
-        """Give the proposer what `apply` returned, unless it was cancelled."""
+        """Pass the result of `apply` to the proposer, unless the proposer was cancelled."""
         if not self.result.done():
             self.result.set_result(result)
 
     def fail(self, error: BlixardError) -> None:
-        """Tell the proposer; ``error`` is its own, for it collects its traceback."""
+        """Fail the proposal. ``error`` must not be shared, because it accumulates a traceback."""
         if not self.result.done():
             self.result.set_exception(error)
 
 
 class Proposals:
-    """Those of one node. Bounded where they wait for a place, in entries and bytes."""
+    """The pending proposals of one node. The queue is bounded in entries and in bytes."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
@@ -54,24 +56,25 @@ class Proposals:
         # By term, then index.
         self._placed: dict[int, dict[int, Proposal]] = {}
         self._applied = self._term = 0
-        # What was applied while the leader was asked for a place: the answer may come later.
+        # Results of entries applied while a forwarded batch is unanswered. The leader's reply with
+        # the batch's position may arrive after the entries have been applied.
         self._asking = 0
         self._results: dict[int, tuple[int, object]] = {}
 
     @property
     def queued(self) -> bool:
-        """Whether some wait for a place."""
+        """Whether any proposal is waiting to be appended."""
         return bool(self._queue)
 
     @property
     def pending(self) -> bool:
-        """Whether anybody waits."""
+        """Whether any proposal is waiting for its result."""
         return bool(self._queue or self._asking or any(self._placed.values()))
 
     def put(self, payload: bytes) -> asyncio.Future[object]:
-        """Queue a command; the future gets its result.
+        """Queue a command and return a future for its result.
 
-        Raises INVALID_ARGUMENT for one that no log takes, UNAVAILABLE when the queue is full.
+        Raises INVALID_ARGUMENT for an empty or oversized payload, UNAVAILABLE if the queue is full.
         """
         check_payload(payload)
         options = self._options
@@ -91,7 +94,7 @@ class Proposals:
         return result
 
     def take(self) -> list[Proposal]:
-        """Remove and return the next ones, up to a batch's limits; at least one if any."""
+        """Dequeue the next batch. The batch has at least one proposal unless the queue is empty."""
         queue, options = self._queue, self._options
         batch: list[Proposal] = []
         size = 0
@@ -104,21 +107,21 @@ class Proposals:
         return batch
 
     def put_back(self, batch: Sequence[Proposal]) -> None:
-        """These got no place: they are the next ones again."""
+        """Return proposals that were not appended to the front of the queue."""
         self._queue.extendleft(reversed(batch))
         self._bytes += sum([len(proposal.payload) for proposal in batch])
 
-    # What is in the log.
+    # Proposals in the log.
 
     def place(self, place: Placed, batch: Sequence[Proposal]) -> None:
-        """``batch`` is in a leader's log from that place on."""
+        """Record that ``batch`` is in a leader's log, starting at ``place``."""
         term = place.term
-        here = self._placed.setdefault(term, {})
+        by_index = self._placed.setdefault(term, {})
         for index, proposal in enumerate(batch, place.index):
             if index > self._applied and term >= self._term:
-                here[index] = proposal
+                by_index[index] = proposal
             elif (found := self._results.get(index)) is None:
-                # Below what is applied, and not seen: a snapshot has brought it.
+                # Either a later term has begun, or a snapshot covered this index.
                 self._settle_unseen(proposal, lost=index > self._applied)
             elif found[0] == term:
                 proposal.answer(found[1])
@@ -126,7 +129,7 @@ class Proposals:
                 self._again(proposal)
 
     def applied(self, entry: Entry, result: object) -> None:
-        """``entry`` is applied; called for each one, in order."""
+        """Record that ``entry`` has been applied. Must be called for every entry, in order."""
         term, index = entry.term, entry.index
         if term != self._term:
             self._term = term
@@ -136,18 +139,22 @@ class Proposals:
             self._results[index] = (term, result)
             if len(self._results) > RESULTS_MAX:
                 del self._results[next(iter(self._results))]
-        here = self._placed.get(term)
-        if here and (proposal := here.pop(index, None)) is not None:
+        by_index = self._placed.get(term)
+        if by_index and (proposal := by_index.pop(index, None)) is not None:
             proposal.answer(result)
 
     def jumped(self, index: int, term: int) -> None:
-        """The state came by a snapshot, which ends with that entry."""
+        """Record that a snapshot ending at this index and term has replaced the state."""
         self._applied, self._term = index, max(term, self._term)
         self._results.clear()
-        for of in [of for of in self._placed if of <= term]:
-            here = self._placed[of]
-            for at in [at for at in here if at <= index or of < term]:
-                self._settle_unseen(here.pop(at), lost=at > index)
+        for placed_term in [placed_term for placed_term in self._placed if placed_term <= term]:
+            by_index = self._placed[placed_term]
+            for placed_index in [
+                placed_index
+                for placed_index in by_index
+                if placed_index <= index or placed_term < term
+            ]:
+                self._settle_unseen(by_index.pop(placed_index), lost=placed_index > index)
 
     def _lose_before(self, term: int) -> None:
         for old in [old for old in self._placed if old < term]:
@@ -165,7 +172,7 @@ class Proposals:
             )
 
     def _again(self, proposal: Proposal) -> None:
-        """A proposal is surely not in the log: queue it anew while time allows."""
+        """Requeue a proposal that is definitely not in the log, unless it has timed out."""
         if proposal.result.done():
             return
         if not proposal.payload:
@@ -175,28 +182,28 @@ class Proposals:
         else:
             self.put_back((proposal,))
 
-    # The leader is elsewhere.
+    # Forwarding to the leader.
 
     def ask(self) -> None:
-        """Some are on their way to the leader."""
+        """Record that a batch is being forwarded to the leader."""
         self._asking += 1
 
     def asked(self) -> None:
-        """The leader has answered, or nobody will."""
+        """Record that a forwarded batch has been answered or has failed."""
         self._asking -= 1
         if not self._asking:
             self._results.clear()
 
-    # Those who have waited enough.
+    # Waiting, timeouts and failures.
 
     def await_entry(self, place: Placed) -> asyncio.Future[object]:
-        """What comes of an entry that this node, which leads, has in its log itself."""
+        """Return a future for the result of an entry that this leader appended directly."""
         result: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         self.place(place, (Proposal(b"", result, self._now()),))
         return result
 
     def expire(self, before: float) -> None:
-        """There has been no leader for long: give up those who wait since ``before``."""
+        """Fail proposals submitted up to ``before``. Called after a long time without a leader."""
         while self._queue and self._queue[0].since <= before:
             proposal = self._queue.popleft()
             self._bytes -= len(proposal.payload)
@@ -205,9 +212,13 @@ class Proposals:
                     "no leader answers this node: it is cut off from the others, or most are down"
                 )
             )
-        for here in self._placed.values():
-            for index in [at for at, proposal in here.items() if proposal.since <= before]:
-                here.pop(index).fail(
+        for by_index in self._placed.values():
+            for index in [
+                placed_index
+                for placed_index, proposal in by_index.items()
+                if proposal.since <= before
+            ]:
+                by_index.pop(index).fail(
                     OutcomeUnknown(
                         "the command is in the log of some members, but no majority answers: it "
                         "may still be carried out"
@@ -215,26 +226,26 @@ class Proposals:
                 )
 
     def withdrawn(self, after: int, error: BlixardError) -> None:
-        """This node has taken back what followed that index in its log, which nobody else had."""
-        for here in self._placed.values():
-            for index in [at for at in here if at > after]:
-                here.pop(index).fail(copy_of(error))
+        """Fail proposals after index ``after``, which the leader withdrew before replication."""
+        for by_index in self._placed.values():
+            for index in [placed_index for placed_index in by_index if placed_index > after]:
+                by_index.pop(index).fail(copy_of(error))
 
     def refuse(self, error: BlixardError, unknown: str) -> None:
-        """Answer everybody: ``error`` where the command got no place, else ``unknown``."""
+        """Fail all proposals: with ``error`` if still queued, else with the message ``unknown``."""
         while batch := self.take():
             for proposal in batch:
                 proposal.fail(copy_of(error))
         placed, self._placed = self._placed, {}
-        for here in placed.values():
-            for proposal in here.values():
+        for by_index in placed.values():
+            for proposal in by_index.values():
                 proposal.fail(
                     OutcomeUnknown(unknown) if error.code is Code.UNAVAILABLE else copy_of(error)
                 )
 
 
 def check_payload(payload: bytes) -> None:
-    """Raise INVALID_ARGUMENT for a command that no log takes."""
+    """Raise INVALID_ARGUMENT if the payload is empty or too large for the log."""
     if not payload:
         raise invalid("payload", "an empty command means nothing")
     if len(payload) > PAYLOAD_BYTES_MAX:
@@ -245,7 +256,7 @@ def check_payload(payload: bytes) -> None:
 
 
 def copy_of(error: BlixardError) -> BlixardError:
-    """One exception each: a raised one collects its raiser's traceback."""
+    """Copy an error for one waiter, because a raised exception accumulates a traceback."""
     return BlixardError(error.code, error.message, field=error.field, retry_after=error.retry_after)
 
 

@@ -1,4 +1,4 @@
-"""Linearizable reads: those who ask while a round is under way share the next one."""
+"""Batches linearizable reads: reads that arrive during a ReadIndex round share the next round."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ Waiting = list[tuple[float, asyncio.Future[int]]]
 
 
 class Reads:
-    """Those who wait to read, on any member.
+    """The pending linearizable reads of one node.
 
-    :param first: names the first round. Drawn: an answer to a node's earlier life must not pass
-        for one to this.
+    :param first: the initial round number. Must be random, so that a response to a request from
+        before a restart is not mistaken for a current response.
     """
 
     def __init__(self, first: int) -> None:
@@ -26,24 +26,24 @@ class Reads:
         self._next: Waiting = []
         self._under_way: Waiting = []
         self._began = 0.0
-        # Agreed on, by the index that has to be applied first.
+        # Rounds that the leader has confirmed, each with the index that must be applied first.
         self._agreed: deque[tuple[int, Waiting]] = deque()
 
     def join(self) -> asyncio.Future[int]:
-        """Wait with the next round; the future gets the index to read at, once it is applied."""
+        """Join the next round. The future resolves to the read index once that is applied."""
         result: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._next.append((self._now(), result))
         return result
 
     @property
     def pending(self) -> bool:
-        """Whether anybody waits."""
+        """Whether any read is waiting."""
         return bool(self._next or self._under_way or self._agreed)
 
     def begin(self, ask: Callable[[bytes], None]) -> None:
-        """Ask for an index, where somebody waits and no round is under way.
+        """Request a read index if reads are waiting and no round is in progress.
 
-        :param ask: as `RawNode.read_index`.
+        :param ask: a function that behaves like `RawNode.read_index`.
         """
         if not self._next or self._under_way:
             return
@@ -56,43 +56,43 @@ class Reads:
         self._began = self._now()
 
     def repeat(self, before: float = float("inf")) -> None:
-        """What began before that time may be lost, the leader gone: ask anew."""
+        """Retry the current round if it began before ``before``; its request may have been lost."""
         if self._under_way and self._began < before:
-            # A new round has a new context, so that an answer to the old one means nothing.
+            # The new round has a new context, so a late response to the old round is ignored.
             self._next[:0], self._under_way = self._under_way, []
 
     def agreed(self, states: Iterable[ReadState]) -> None:
-        """The leader has answered."""
+        """Record the leader's responses."""
         for state in states:
             if self._under_way and state.context == self._context():
                 self._agreed.append((state.index, self._under_way))
                 self._under_way = []
 
     def applied(self, index: int) -> None:
-        """Let those read whose index is applied."""
+        """Complete the reads whose read index has been applied."""
         while self._agreed and self._agreed[0][0] <= index:
             for _, result in self._agreed.popleft()[1]:
                 if not result.done():
                     result.set_result(index)
 
     def expire(self, before: float) -> None:
-        """Give up those who wait since ``before``."""
+        """Fail unconfirmed reads that were submitted up to ``before``."""
         self._next = _without_old(self._next, before)
         self._under_way = _without_old(self._under_way, before)
 
     def expire_agreed(self, before: float) -> None:
-        """There has been no leader for long, so what has to be applied first may never come."""
+        """Fail old confirmed reads. Without a leader, their read index may never be applied."""
         agreed = [(index, _without_old(waiting, before)) for index, waiting in self._agreed]
         self._agreed = deque((index, waiting) for index, waiting in agreed if waiting)
 
     def refuse(self, error: BlixardError) -> None:
-        """Answer everybody."""
-        everybody = [*self._next, *self._under_way]
+        """Fail all pending reads with ``error``."""
+        all_reads = [*self._next, *self._under_way]
         for _, waiting in self._agreed:
-            everybody += waiting
+            all_reads += waiting
         self._next, self._under_way = [], []
         self._agreed.clear()
-        for _, result in everybody:
+        for _, result in all_reads:
             _fail(result, error)
 
     def _context(self) -> bytes:
@@ -111,7 +111,7 @@ def _without_old(waiting: Waiting, before: float) -> Waiting:
     for since, result in waiting:
         if since <= before:
             _fail(result, error)
-    return [one for one in waiting if one[0] > before]
+    return [read for read in waiting if read[0] > before]
 
 
 def _fail(result: asyncio.Future[int], error: BlixardError) -> None:

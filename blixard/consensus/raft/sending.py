@@ -1,4 +1,4 @@
-"""What the core wants sent: messages by member, and snapshots with their bytes."""
+"""Sends the Raft core's outgoing messages and snapshots."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _log = structlog.get_logger(__name__)
 
 
 class Sending:
-    """Hands messages to the network, each member's together.
+    """Passes messages to the network, grouped by recipient.
 
-    :param report: tells the core how sending a snapshot to a member ended; called for each one.
+    :param report: called after each snapshot transfer to report its outcome to the core.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class Sending:
         self.awaited = self._news.awaited
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send messages, in order; news alone may wait a little."""
+        """Send messages in order. Appends that only update the commit index may be delayed."""
         if not messages:
             return
         self._send(self._news.sift(messages))
@@ -54,12 +54,12 @@ class Sending:
             self._timer = asyncio.get_running_loop().call_later(HOLD_SECONDS, self.release)
 
     def release(self) -> None:
-        """Send what waits."""
+        """Send the delayed messages now."""
         self._stop_timer()
         self._send(self._news.take())
 
     def halt(self) -> None:
-        """Forget what waits."""
+        """Discard the delayed messages."""
         self._stop_timer()
         self._news.take()
 
@@ -77,11 +77,11 @@ class Sending:
                 by_node[message.to].append(message)
             else:
                 by_node[message.to] = [message]
-        for node, some in by_node.items():
-            self._network.send(node, some)
+        for node, batch in by_node.items():
+            self._network.send(node, batch)
 
     async def close(self) -> None:
-        """Break off what is under way."""
+        """Cancel the snapshot transfers in progress."""
         tasks = list(self._snapshots)
         for task in tasks:
             task.cancel()
@@ -101,7 +101,7 @@ class Sending:
         arrived = False
         try:
             newest, snapshot = self._store.newest, message.snapshot
-            # Another one may have been taken since: the core asks again, and gets that.
+            # If a newer snapshot has been taken since, report failure. The core retries with it.
             if newest is not None and snapshot is not None and newest.meta == snapshot.meta:
                 self._keeping.begin(message.to, newest.meta.index)
                 await self._network.send_snapshot(message.to, message, newest)

@@ -1,6 +1,7 @@
-"""What the engine stands on besides the network: a member's files, and threads for them.
+"""Defines the storage and worker thread interfaces that the engine depends on.
 
-A simulation hands in its own. Time is the event loop's, and chance an argument of the engine.
+A simulation supplies its own implementations. The engine takes time from the event loop and
+randomness from a constructor argument.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ T = TypeVar("T")
 
 
 class Store(LogStorage, Protocol):
-    """What the engine uses of `RaftStore`, which says how each call behaves."""
+    """The part of `RaftStore` that the engine uses. `RaftStore` documents each method."""
 
     identity: Identity
 
@@ -41,7 +42,7 @@ class Store(LogStorage, Protocol):
         must_sync: bool,
         snapshot: Snapshot | None = None,
     ) -> None:
-        """Store what a `Ready` says."""
+        """Persist the hard state, entries and snapshot of a `Ready`."""
         ...
 
     def follow(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
@@ -49,7 +50,7 @@ class Store(LogStorage, Protocol):
         ...
 
     def compact(self, index: int) -> None:
-        """Drop entries that no snapshot needs."""
+        """Drop the entries up to ``index``, which a snapshot covers."""
         ...
 
     def save_snapshot(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
@@ -57,32 +58,34 @@ class Store(LogStorage, Protocol):
         ...
 
     def receive(self, offer: Offer) -> Receiver:
-        """Take in a snapshot that a leader offers."""
+        """Start receiving a snapshot that a leader offers."""
         ...
 
     def close(self) -> None:
-        """Let the files go."""
+        """Close the files."""
         ...
 
 
 class Worker(Protocol):
-    """Runs blocking calls beside the event loop, one after the other, in order."""
+    """Runs blocking calls outside the event loop, one at a time and in order."""
 
     def run(self, call: Callable[[], T]) -> asyncio.Future[T]:
-        """Begin ``call`` when those before it have ended; never abandoned, also when cancelled.
+        """Run ``call`` after all earlier calls. The call runs even if the future is cancelled.
 
-        After `close` the future raises UNAVAILABLE, and nothing is called.
+        After `close`, the call is not run and the future raises UNAVAILABLE.
         """
         ...
 
     def close(self) -> None:
-        """End when the calls made so far have ended."""
+        """Stop after the calls submitted so far have finished."""
         ...
 
 
 class WorkerThread:
-    """A `Worker` with a thread of its own. Cheaper a call than an executor, which each batch of
-    the log pays for."""
+    """A `Worker` with a dedicated thread.
+
+    The overhead per call, which every log batch incurs, is lower than with an executor.
+    """
 
     def __init__(self, name: str) -> None:
         self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
@@ -94,7 +97,7 @@ class WorkerThread:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         if self._closed:
-            # A snapshot may still be coming in when the engine has ended.
+            # A snapshot transfer may still be in progress after the engine has stopped.
             future.set_exception(BlixardError(Code.UNAVAILABLE, "this node is stopping"))
             return future
         self._calls.put(partial(_run, loop, future, call))
@@ -119,12 +122,12 @@ def _run(
         settle = partial(_settle, future, None, error)
     else:
         settle = partial(_settle, future, result, None)
-    with suppress(RuntimeError):  # the loop is closed: nobody waits any more
+    with suppress(RuntimeError):  # the loop is closed, so the result has no receiver
         loop.call_soon_threadsafe(settle)
 
 
 def _settle(future: asyncio.Future[Any], result: object, error: BaseException | None) -> None:
-    if future.done():  # nobody waits any more
+    if future.done():  # the caller was cancelled
         return
     if error is None:
         future.set_result(result)

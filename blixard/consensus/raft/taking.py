@@ -1,4 +1,4 @@
-"""When a member makes a snapshot of its state, and how it goes on working meanwhile."""
+"""Decides when to snapshot the state, and writes snapshots in the background."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ _log = structlog.get_logger(__name__)
 
 
 class Taking:
-    """Saves captured states and trims the log behind them, one at a time, in the background.
+    """Saves snapshots and compacts the log in the background, one snapshot at a time.
 
-    A save that fails leaves log and earlier snapshots as they were; the entries are counted anew,
-    so that a full disk is not tried again after every batch. Where a sync has failed, the engine
-    halts.
+    A failed save leaves the log and earlier snapshots unchanged. The entry count restarts anyway,
+    so that a full disk is not retried after every batch. A failed sync halts the engine.
 
-    :param trim: up to where the log may be trimmed, of what a snapshot at an entry replaces.
-    :param before: blocking; makes durable what others derived from the entries up to an index.
-    :param log: the log's thread. :param beside: that of snapshots.
-    :param on_failure: called with the exception of a failed sync or a defect.
+    :param trim: given a snapshot's index, returns the index up to which the log may be compacted.
+    :param before: makes data derived from the entries up to an index durable. Blocking.
+    :param log: the log thread.
+    :param beside: the snapshot thread.
+    :param on_failure: called with the exception from a failed sync or a bug.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Taking:
         self._saving: asyncio.Task[None] | None = None
 
     def count(self, entries: int, size: int) -> None:
-        """Note applied entries and their payload bytes."""
+        """Count applied entries and their payload bytes."""
         self._entries += entries
         self._bytes += size
 
@@ -70,14 +70,14 @@ class Taking:
         )
 
     async def request(self) -> None:
-        """Ask for a snapshot of everything applied so far; returns when it is durable."""
+        """Request a snapshot of everything applied so far and wait until it is durable."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._requests.append(done)
         self._wake()
         await done
 
     def begin(self, meta: SnapshotMeta) -> None:
-        """Save the state as it is, which is that after ``meta.index``."""
+        """Start saving the current state, which must be the state after ``meta.index``."""
         pieces = self._machine.snapshot()
         requests, self._requests = self._requests, []
         self._entries = self._bytes = 0
@@ -93,7 +93,7 @@ class Taking:
             await asyncio.wait([self._saving])
 
     def refuse(self, error: BlixardError) -> None:
-        """Answer the requests that will not be served any more."""
+        """Fail the pending snapshot requests with ``error``."""
         requests, self._requests = self._requests, []
         _answer(requests, error)
 
@@ -114,7 +114,7 @@ class Taking:
                 Code.UNAVAILABLE, f"the snapshot at entry {meta.index} failed: {error}"
             )
         except Exception:
-            # The engine halts: it refuses these, and nothing more is saved.
+            # The engine is about to halt. Requeue the requests so that `refuse` fails them.
             self._requests[:0] = requests
             raise
         self._saving = None
