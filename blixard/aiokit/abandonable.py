@@ -1,4 +1,4 @@
-"""Blocking calls that a cancelled caller leaves behind."""
+"""Runs blocking calls that a cancelled caller does not wait for."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ T = TypeVar("T")
 
 
 async def abandonable(call: Callable[[], T], *, undo: Callable[[T], object], name: str) -> T:
-    """Run ``call`` in a thread of its own and return its result.
+    """Run ``call`` in a dedicated thread and return its result.
 
-    A cancelled caller goes on at once, and the end of the process waits for no such thread either:
-    for calls that wait for another host, and touch nothing that their caller cleans up.
+    Neither a cancelled caller nor process exit waits for the thread. Use this function for calls
+    that wait for another host and use no resource that the caller cleans up.
 
-    :param undo: runs in that thread on a result that nobody took.
+    :param undo: called in a background thread with a result that the caller never received.
     """
     loop = asyncio.get_running_loop()
     future: asyncio.Future[T] = loop.create_future()
@@ -38,7 +38,7 @@ async def abandonable(call: Callable[[], T], *, undo: Callable[[T], object], nam
             error = failure
         try:
             loop.call_soon_threadsafe(deliver, result, error)
-        except RuntimeError:  # the loop has ended meanwhile
+        except RuntimeError:  # the event loop has been closed meanwhile
             if error is None:
                 undo(result)  # type: ignore[arg-type]
 

@@ -1,4 +1,4 @@
-"""What wakes a task that waits for work."""
+"""Provides a lightweight signal that wakes a task waiting for work."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import asyncio
 
 
 class Bell:
-    """An `asyncio.Event` for one task and one event loop, at half the cost: for who is woken
-    thousands of times a second."""
+    """An `asyncio.Event` for a single waiter on one event loop, at half the cost.
+
+    Intended for tasks that are woken thousands of times per second.
+    """
 
     __slots__ = ("_loop", "_rung", "_waiter")
 
@@ -17,18 +19,18 @@ class Bell:
         self._waiter: asyncio.Future[None] | None = None
 
     def ring(self) -> None:
-        """Wake who waits, or have the next one who would not wait."""
+        """Wake the waiter, and make `wait` return immediately until `clear` is called."""
         self._rung = True
         waiter, self._waiter = self._waiter, None
         if waiter is not None and not waiter.done():
             waiter.set_result(None)
 
     def clear(self) -> None:
-        """Forget that it has rung."""
+        """Reset the bell, so that `wait` blocks again."""
         self._rung = False
 
     async def wait(self) -> None:
-        """Return once it has rung since it was last cleared."""
+        """Wait until the bell has been rung since it was last cleared."""
         if not self._rung:
             self._waiter = self._loop.create_future()
             await self._waiter

@@ -1,4 +1,4 @@
-"""Blocking calls off the event loop, never abandoned half-way."""
+"""Runs blocking calls outside the event loop and always waits for them to finish."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ T = TypeVar("T")
 async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None = None) -> T:
     """Run ``call`` in the default executor and return its result.
 
-    Unlike with `asyncio.to_thread`, a cancelled caller waits for the call to end before it sees
-    its CancelledError: a thread cannot be stopped, and whoever cleans up next must not close a
-    descriptor under it. So hand in short calls.
+    Unlike with `asyncio.to_thread`, a cancelled caller receives CancelledError only after the call
+    has finished. A thread cannot be stopped, and cleanup code must not close a file descriptor that
+    the thread still uses. Therefore pass only short calls.
 
-    :param undo: runs, also in a thread, on a result that a cancelled caller never received.
+    :param undo: called, also in a thread, with a result that a cancelled caller never received.
     """
     loop = asyncio.get_running_loop()
     future = loop.run_in_executor(None, call)

@@ -1,4 +1,4 @@
-"""Changes of the files in one directory, by inotify(7), on the event loop."""
+"""Watches the files in one directory for changes, using inotify(7) on the event loop."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class FileWatch:
-    """Says when something in a directory was created or written, until the directory goes.
+    """Reports when a file in a directory is created or written, until the directory is gone.
 
-    Level-triggered: any number of changes between two looks count as one. One consumer.
+    Level-triggered: all changes between two calls of `changed` count as one. Supports one consumer.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -36,7 +36,10 @@ class FileWatch:
         self._gone = False
 
     async def __aenter__(self) -> Self:
-        """Start watching. :raises OSError: when the directory is not there."""
+        """Start watching.
+
+        :raises OSError: if the directory does not exist.
+        """
         self._fd = _checked(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC), self._directory)
         try:
             path = os.fsencode(self._directory)
@@ -52,7 +55,7 @@ class FileWatch:
         os.close(self._fd)
 
     async def changed(self) -> bool:
-        """Wait for the next change; False when the directory is gone."""
+        """Wait for the next change. Return False if the directory was deleted or moved."""
         await self._wake.wait()
         self._wake.clear()
         if self._gone:
@@ -60,7 +63,7 @@ class FileWatch:
         return not self._gone
 
     def wake(self) -> None:
-        """Have whoever waits look, as after a change."""
+        """Wake the consumer as if a file had changed."""
         self._wake.set()
 
     def __aiter__(self) -> Self:

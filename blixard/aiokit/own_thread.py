@@ -1,4 +1,4 @@
-"""A thread for calls that block for long, on something that can be broken off from outside."""
+"""Provides a dedicated thread for long blocking calls that can be interrupted."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ T = TypeVar("T")
 
 
 class OwnThread:
-    """Runs one call at a time, and never abandons one.
+    """Runs one call at a time and always waits for the call to finish.
 
-    Unlike the shared threads of `blocking.in_thread`, this one may wait for a slow peer without
-    holding up anybody else, and a cancelled caller does not wait for as long as the peer likes.
+    Unlike the shared threads of `blixard.aiokit.blocking.in_thread`, this thread can wait for a
+    slow peer without delaying other work. A cancelled caller interrupts the call instead of waiting
+    for the peer.
 
-    :param interrupt: makes a call that is under way fail at once, and all later ones; it runs on
-        the event loop and does not block.
+    :param interrupt: makes the running call and all later calls fail immediately. Runs on the event
+        loop and must not block.
     """
 
     def __init__(self, name: str, interrupt: Callable[[], None]) -> None:
@@ -25,7 +26,7 @@ class OwnThread:
         self._interrupt = interrupt
 
     async def run(self, call: Callable[[], T]) -> T:
-        """The call's result. A cancelled caller interrupts it and sees its end first."""
+        """Return the call's result. On cancellation, interrupt the call and wait for it to end."""
         future = asyncio.get_running_loop().run_in_executor(self._executor, call)
         cancelled: asyncio.CancelledError | None = None
         while not future.done():
@@ -39,5 +40,5 @@ class OwnThread:
         return future.result()
 
     def close(self) -> None:
-        """End the thread; no call is under way."""
+        """Stop the thread. No call may be running."""
         self._executor.shutdown(wait=False)

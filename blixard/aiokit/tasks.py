@@ -1,4 +1,4 @@
-"""Background tasks whose failures are seen."""
+"""Starts background tasks and reports their failures."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-# The event loop holds tasks weakly; without this a running one could be collected.
+# The event loop holds only weak references, so a running task could be garbage collected.
 _running: set[asyncio.Task[Any]] = set()
 
 
 def spawn(
     work: Coroutine[Any, Any, T], *, name: str, on_failure: Callable[[BaseException], None]
 ) -> asyncio.Task[T]:
-    """Run ``work`` as a task of its own.
+    """Run ``work`` as a background task.
 
-    :param on_failure: called on the loop with the exception the task ended with; not for a
-        cancelled task.
+    :param on_failure: called on the event loop with the exception that ended the task. Not called
+        if the task was cancelled.
     """
     task = asyncio.get_running_loop().create_task(work, name=name)
     _running.add(task)

@@ -1,4 +1,4 @@
-"""A number that only grows, and the tasks that wait for it."""
+"""Provides a monotonically increasing counter that tasks can wait on."""
 
 from __future__ import annotations
 
@@ -8,51 +8,50 @@ from operator import is_
 from typing import Protocol, TypeAlias
 
 Minded: TypeAlias = Callable[[], tuple[object, ...]]
-"""Gives the frozen values that a watcher minds. The very same object has not changed.
+"""Returns the immutable values that a watcher depends on. Values are compared by identity.
 
-It is called at each change, by whoever makes that: so it is quick and raises nothing.
+The function is called synchronously on every advance, so it must be fast and must not raise.
 """
 
 
 class Watch(Protocol):
-    """As `Watermark.watch`."""
+    """The signature of `Watermark.watch`."""
 
     def __call__(self, minded: Minded | None = None, /) -> AsyncIterator[int]: ...
 
 
 class Watermark:
-    """An integer that only grows, until it is closed. For one event loop.
+    """An integer that only increases until it is closed. Must be used from a single event loop.
 
-    Waiters are woken by level, not by event: whoever comes late or is slow sees the newest value
-    and no queue forms.
+    Waiters are level-triggered: a late or slow waiter sees the latest value, and no queue forms.
     """
 
     def __init__(self, value: int = 0) -> None:
         self._value = value
         self._closed = False
-        # Made by who waits first. Each generation has its own: one that is set and cleared could be
-        # missed.
+        # Created by the first waiter and replaced after each wake-up, because a waiter could miss
+        # an event that is set and then cleared.
         self._changed: asyncio.Event | None = None
         self._minding: dict[asyncio.Future[None], tuple[Minded, tuple[object, ...]]] = {}
 
     @property
     def value(self) -> int:
-        """The value now."""
+        """The current value."""
         return self._value
 
     def advance(self, value: int) -> None:
-        """Raise the value; an equal or lower one changes nothing."""
+        """Increase the counter to ``value``. An equal or lower value changes nothing."""
         if value > self._value:
             self._value = value
             self._wake()
 
     def close(self) -> None:
-        """Say that the value will not grow any more."""
+        """Mark the value as final and wake all waiters."""
         self._closed = True
         self._wake()
 
     async def reach(self, value: int) -> bool:
-        """Wait for at least ``value``; False when closed before that."""
+        """Wait until the counter is at least ``value``. Return False if it is closed first."""
         while self._value < value and not self._closed:
             if self._changed is None:
                 self._changed = asyncio.Event()
@@ -60,9 +59,10 @@ class Watermark:
         return self._value >= value
 
     def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
-        """The value now, then each time it has grown since the last one given, until closed.
+        """Yield the current value, then the latest value after each increase, until closed.
 
-        With `minded`, only where that has changed as well: to ask is cheaper than to wake a task.
+        If `minded` is given, yield only when its result has changed too. Calling `minded` is
+        cheaper than waking a task.
         """
         return self._all() if minded is None else self._some(minded)
 

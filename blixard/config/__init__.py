@@ -1,1 +1,14 @@
-"""Settings groups as frozen values, and the loader that fills them."""
+"""Defines the daemon's settings and loads them from a file, the environment and flags.
+
+Start with `blixard.config.settings`, which declares each setting with its type, limits, default and
+description. `blixard.config.keys` derives a table of keys from those declarations, and
+`blixard.config.reference` generates the reference page and the sample file from that table.
+
+At startup the daemon calls `blixard.config.loader.load`, which takes these steps:
+
+1. `blixard.config.layers` reads the TOML file, the `BLIXARD_*` variables and the flags.
+2. `blixard.config.spellings` normalizes each value, and `blixard.config.keys` validates it.
+3. The layers are merged into an immutable `Settings`, and derived defaults are filled in.
+4. `blixard.config.checks` looks for settings that conflict with each other.
+5. `load` returns the settings with any warnings, or raises one `ConfigError` with all problems.
+"""

@@ -1,4 +1,4 @@
-"""Checks across settings, and the settings whose feature this version does not have."""
+"""Checks settings for conflicts, and lists unimplemented settings and renamed values."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ SOCKET_PATH_BYTES_MAX = 107
 
 @dataclass(frozen=True)
 class Clash:
-    """Settings that are right one by one and wrong together: the keys concerned, and why."""
+    """A conflict between individually valid settings: the keys involved and an explanation."""
 
     keys: tuple[str, ...]
     text: str
 
 
 def clashes(settings: Settings) -> Iterator[Clash]:
-    """Everything wrong across settings with derived defaults filled in."""
+    """Yield all conflicts between settings. Derived defaults must already be filled in."""
     if not FORMS["name"].accepts(settings.node.name):
         yield Clash(
             ("node.name",),
@@ -38,8 +38,10 @@ def clashes(settings: Settings) -> Iterator[Clash]:
         "transport.grpc.bind_address": grpc.bind_address,
         "p2p.bind_address": settings.p2p.bind_address,
     }
-    if settings.migration.bind_address != Migration().bind_address:  # else it may have been taken
-        listeners["migration.bind_address"] = settings.migration.bind_address  # before there was it
+    # skip the default: its port may
+    if settings.migration.bind_address != Migration().bind_address:
+        # predate this setting
+        listeners["migration.bind_address"] = settings.migration.bind_address
     for (key, address), (other, taken) in combinations(listeners.items(), 2):
         if _same_port(address, taken):
             yield Clash(
@@ -74,31 +76,31 @@ def clashes(settings: Settings) -> Iterator[Clash]:
 
 
 def _etcd_clashes(settings: Settings) -> Iterator[Clash]:
-    """What lets a node into etcd comes in pairs."""
+    """Yield conflicts in the etcd settings: no endpoints, or half of a pair of credentials."""
     etcd = settings.consensus.etcd
     if not etcd.endpoints:
         yield Clash(
             ("consensus.etcd.endpoints",),
             "names no etcd: give a URL, or leave the default",
         )
-    for one, other in (("cert_file", "key_file"), ("user", "password_file")):
-        if bool(getattr(etcd, one)) != bool(getattr(etcd, other)):
-            set_, missing = (one, other) if getattr(etcd, one) else (other, one)
+    for first, second in (("cert_file", "key_file"), ("user", "password_file")):
+        if bool(getattr(etcd, first)) != bool(getattr(etcd, second)):
+            set_, missing = (first, second) if getattr(etcd, first) else (second, first)
             yield Clash(
                 (f"consensus.etcd.{set_}", f"consensus.etcd.{missing}"),
                 f"is of no use without consensus.etcd.{missing}: set both, or neither",
             )
 
 
-def _same_port(one: str, other: str) -> bool:
-    (host, port), (other_host, other_port) = parse_bind_address(one), parse_bind_address(other)
+def _same_port(address: str, other: str) -> bool:
+    (host, port), (other_host, other_port) = parse_bind_address(address), parse_bind_address(other)
     wildcard = is_unspecified(host) or is_unspecified(other_host)
     return port == other_port != 0 and (wildcard or host == other_host)
 
 
 @dataclass(frozen=True)
 class NotYet:
-    """A feature that is not there: which values ask for it, and what happens instead."""
+    """An unimplemented feature: a test for values that request it, and the warning to show."""
 
     asks: Callable[[object], bool]
     text: str
@@ -111,4 +113,4 @@ NOT_YET: Mapping[str, NotYet] = {
 }
 
 RENAMED: Mapping[tuple[str, str], str] = {("consensus.engine", "single"): "raft"}
-"""Values that have another name now: by key and old name."""
+"""Maps a key and a deprecated value to the value's current name."""

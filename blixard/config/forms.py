@@ -1,4 +1,4 @@
-"""Forms of text that a setting can demand: what is accepted, and how to say what would be."""
+"""Defines the string formats of settings, each with a validator and a description for errors."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ _DNS_LABEL = r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _DNS_NAME = re.compile(rf"{_DNS_LABEL}(\.{_DNS_LABEL})*")
 _URI = re.compile(r"[a-z][a-z0-9+.-]*://[!-~]*")
 _KEY_PREFIX = re.compile(r"(/[!-.0-~]+)+")
-# IFNAMSIZ is 16 with the terminating NUL; the kernel forbids '/', ':' and white space
-# (dev_valid_name), libvirt more than these.
+# IFNAMSIZ is 16 including the terminating NUL. The kernel forbids '/', ':' and white space
+# (dev_valid_name), and libvirt forbids further characters.
 _INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}")
 _SUBNET_PREFIX_MAX = 29
 _MAX_PORT = 65535
@@ -27,7 +27,7 @@ _MAX_LABEL_VALUE = 63
 
 
 def is_host(text: str) -> bool:
-    """Whether the text is a DNS name or an IP address (IPv6 without brackets)."""
+    """Return whether the text is a DNS name or an IP address (IPv6 without brackets)."""
     return is_ip(text) or (
         len(text) <= 253
         and _DNS_NAME.fullmatch(text) is not None
@@ -37,7 +37,7 @@ def is_host(text: str) -> bool:
 
 
 def is_ip(text: str) -> bool:
-    """Whether the text is an IPv4 or IPv6 address without brackets."""
+    """Return whether the text is an IPv4 or IPv6 address without brackets."""
     try:
         ipaddress.ip_address(text)
     except ValueError:
@@ -46,17 +46,17 @@ def is_ip(text: str) -> bool:
 
 
 def is_unspecified(host: str) -> bool:
-    """Whether a listener's host means every address: ``0.0.0.0`` or ``::``."""
+    """Return whether the host is a wildcard address: ``0.0.0.0`` or ``::``."""
     return is_ip(host) and ipaddress.ip_address(host).is_unspecified
 
 
 def is_network(text: str) -> bool:
-    """Whether the text is an IP network, or an address for a network of one."""
+    """Return whether the text is an IP network or a single IP address."""
     try:
         ipaddress.ip_network(text)
     except ValueError:
         return False
-    return "%" not in text  # a scoped IPv6 address is none of the network's own
+    return "%" not in text  # an IPv6 scope ID is not part of a network address
 
 
 def parse_bind_address(text: str) -> tuple[str, int]:
@@ -83,7 +83,7 @@ def _is_bind_address(text: str) -> bool:
 
 
 def _is_address(text: str) -> bool:
-    """Whether somebody else could connect there."""
+    """Return whether the text is a ``host:port`` address that a client could connect to."""
     try:
         host, port = parse_bind_address(text)
     except ValueError:
@@ -105,7 +105,10 @@ def _is_web_url(text: str) -> bool:
 
 
 def _is_etcd_url(text: str) -> bool:
-    """Whoever can write there is the cluster's administrator: in the clear on this host alone."""
+    """Return whether the text is an etcd URL. Plain HTTP is allowed only for loopback hosts.
+
+    Write access to etcd amounts to administrator access to the cluster.
+    """
     try:
         parts = urlsplit(text)
         host, port = parts.hostname or "", parts.port
@@ -113,8 +116,8 @@ def _is_etcd_url(text: str) -> bool:
         return False
     if not is_host(host) or port is None or text != f"{parts.scheme}://{parts.netloc}":
         return False
-    here = host == "localhost" or (is_ip(host) and ipaddress.ip_address(host).is_loopback)
-    return "@" not in text and parts.scheme in ({"http", "https"} if here else {"https"})
+    is_local = host == "localhost" or (is_ip(host) and ipaddress.ip_address(host).is_loopback)
+    return "@" not in text and parts.scheme in ({"http", "https"} if is_local else {"https"})
 
 
 def _is_alpn(text: str) -> bool:
@@ -123,7 +126,7 @@ def _is_alpn(text: str) -> bool:
 
 
 def is_label_key(text: str) -> bool:
-    """Whether the text can name a label."""
+    """Return whether the text is a valid label key."""
     return _LABEL_KEY.fullmatch(text) is not None
 
 
@@ -133,7 +136,7 @@ def _is_label_value(text: str) -> bool:
 
 @dataclass(frozen=True)
 class Form:
-    """One form of text: the test, and the words for what passes it."""
+    """A string format: its validator and a description of the accepted values."""
 
     accepts: Callable[[str], bool]
     expected: str
@@ -144,7 +147,7 @@ def _or_empty(form: Form) -> Form:
 
 
 def _is_subnet(text: str) -> bool:
-    """An IPv4 network that has room for the host and a guest."""
+    """Return whether the text is an IPv4 network large enough for the host and a guest."""
     try:
         return ipaddress.IPv4Network(text).prefixlen <= _SUBNET_PREFIX_MAX
     except ValueError:
@@ -152,12 +155,12 @@ def _is_subnet(text: str) -> bool:
 
 
 def is_interface(text: str) -> bool:
-    """Whether the text can name a network interface of the host."""
+    """Return whether the text is a valid name for a host network interface."""
     return _INTERFACE.fullmatch(text) is not None and text not in {".", ".."}
 
 
 def is_network_name(text: str) -> bool:
-    """Whether the text can name a network of the configuration."""
+    """Return whether the text is a valid name for a configured network."""
     return NETWORK_NAME.fullmatch(text) is not None and text not in BUILT_IN_NETWORKS
 
 

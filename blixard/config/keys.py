@@ -1,4 +1,4 @@
-"""The table of keys, read from the settings groups: type, limits, default and description."""
+"""Builds the table of setting keys from the settings classes, and validates values against it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SHOWN_CHARACTERS = 80
 
 
 class Kind(StrEnum):
-    """Type of a setting, by TOML's word for it."""
+    """The type of a setting, in TOML terms."""
 
     STRING = "string"
     INTEGER = "integer"
@@ -34,7 +34,7 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True)
 class Key:
-    """One setting: ``default`` is a plain value (str, int, bool, list, dict)."""
+    """The definition of one setting. ``default`` is a plain str, int, bool, list or dict."""
 
     path: tuple[str, ...]
     kind: Kind
@@ -53,20 +53,22 @@ class Key:
 
     @property
     def expected(self) -> str:
-        """What would be right, in words."""
+        """A description of the valid values, for error messages and the reference page."""
         if self.kind is Kind.INTEGER:
             limits = f"an integer from {self.minimum} to {self.maximum}"
             return f"{limits} ({self.unit})" if self.unit else limits
         if self.kind is Kind.BOOLEAN:
             return "true or false"
-        one = "one of " + ", ".join(map(show, self.choices)) if self.choices else self.form.expected
+        accepted = (
+            "one of " + ", ".join(map(show, self.choices)) if self.choices else self.form.expected
+        )
         if self.kind is Kind.LIST:
-            return "a list of strings" + ("" if one == "a string" else f", each {one}")
+            return "a list of strings" + ("" if accepted == "a string" else f", each {accepted}")
         if self.kind is Kind.TABLE:
-            return f"a table of strings, each {one}"
+            return f"a table of strings, each {accepted}"
         if self.kind is Kind.NETWORKS:
             return networks.EXPECTED
-        return one
+        return accepted
 
 
 def _keys(struct: type[msgspec.Struct], prefix: tuple[str, ...]) -> Iterator[Key]:
@@ -115,7 +117,7 @@ TABLES = frozenset(key.path[:end] for key in KEYS.values() for end in range(1, l
 
 
 def problem(key: Key, value: object) -> str | None:
-    """What is wrong with a value for this key, with what would be right; None when it is right."""
+    """Return an error message that describes the valid values, or None if the value is valid."""
     if key.kind is Kind.NETWORKS:
         return networks.problem(value)
     if _fits(key, value):
@@ -155,9 +157,9 @@ def _fits_text(key: Key, value: object) -> bool:
 
 
 def parse_text(key: Key, text: str) -> object:
-    """A value from an environment variable or a flag: lists and tables are comma separated.
+    """Parse an environment variable or a flag value. Lists and tables are comma separated.
 
-    Any other text is returned as it stands, for ``respelled`` to read or ``problem`` to name.
+    Any other text is returned unchanged, for ``respelled`` to convert or ``problem`` to report.
     """
     if key.kind is Kind.LIST:
         return [part.strip() for part in text.split(",")] if text.strip() else []
@@ -171,33 +173,35 @@ def parse_text(key: Key, text: str) -> object:
 
 
 def suggest(word: object, known: Iterable[str], nearness: float = 0.6) -> str | None:
-    """The known word nearest to a mistyped one, or None when none is near."""
+    """Return the known word closest to a mistyped word, or None if no word is close."""
     close = difflib.get_close_matches(str(word), list(known), n=1, cutoff=nearness)
     return close[0] if close else None
 
 
 def unknown(path: tuple[str, ...]) -> str:
-    """What to say about a key or table that no setting has, given its parsed path."""
+    """Return the error message for an unknown key or table, given its parsed path."""
     parent, last = path[:-1], path[-1]
-    here = sorted(
+    siblings = sorted(
         {key.path[len(parent)] for key in KEYS.values() if key.path[: len(parent)] == parent}
     )
     elsewhere = [key.name for key in KEYS.values() if key.path[-1] == last]
-    near = suggest(last.lower(), here) or (elsewhere[0] if len(elsewhere) == 1 else None)
-    if not (near or here):
+    near = suggest(last.lower(), siblings) or (elsewhere[0] if len(elsewhere) == 1 else None)
+    if not (near or siblings):
         return f"unknown table {dotted(parent)}; {unknown(parent).partition('; ')[2]}"
     return (
-        f"unknown key; did you mean {near}?" if near else f"unknown key; known: {', '.join(here)}"
+        f"unknown key; did you mean {near}?"
+        if near
+        else f"unknown key; known: {', '.join(siblings)}"
     )
 
 
 def dotted(path: Iterable[str]) -> str:
-    """A path as TOML writes it: parts that are not bare keys are quoted."""
+    """Format a path as a TOML dotted key, quoting the parts that are not bare keys."""
     return ".".join(part if re.fullmatch(r"[A-Za-z0-9_-]+", part) else show(part) for part in path)
 
 
 def show(value: object) -> str:
-    """A value as TOML writes it, on one line, cut to a readable length."""
+    """Format a value as TOML on one line, truncated to a readable length."""
     if isinstance(value, dict):
         text = "{" + ", ".join(f"{dotted([k])} = {show(v)}" for k, v in value.items()) + "}"
     elif isinstance(value, list):

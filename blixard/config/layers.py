@@ -1,4 +1,4 @@
-"""The three places settings come from, each read into one layer: file, environment, flags."""
+"""Reads each source of settings (file, environment, flags) into a layer."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from blixard.model.saved_text import NotText, lookalike, with_line_feeds
 from blixard.model.spelling import SpellingError
 
 PREFIX = "BLIXARD_"
-# Read by the client, the command line and Ansible, which share the prefix.
+# The client, the CLI and Ansible read these variables, which share the daemon's prefix.
 CLIENT_VARIABLES = frozenset(
     {"BLIXARD_ENDPOINT", "BLIXARD_TOKEN", "BLIXARD_CA_FILE", "BLIXARD_CONFIG"}
 )
@@ -39,7 +39,7 @@ _UNQUOTED = re.compile(r"""[^=#"']+=\s*[\w/.][^"'#]*(#.*)?""")
 
 @dataclass(frozen=True)
 class Setting:
-    """A value that somebody set, and where: ``FILE:LINE``, a variable or the command line."""
+    """An explicitly set value and its source: ``FILE:LINE``, a variable or the command line."""
 
     value: object
     source: str
@@ -47,7 +47,7 @@ class Setting:
 
 @dataclass
 class Layer:
-    """What one place says: good values by dotted key, keys with a bad one, messages."""
+    """The content of one source: valid values by dotted key, invalid keys, and messages."""
 
     values: dict[str, Setting] = field(default_factory=dict)
     bad: set[str] = field(default_factory=set)
@@ -55,7 +55,7 @@ class Layer:
     warnings: list[str] = field(default_factory=list)
 
     def put(self, name: str, value: object, source: str) -> None:
-        """Take the value of a known key, or the problem with it."""
+        """Validate the value of a known key, and record either the value or the problem."""
         key = KEYS[name]
         try:
             value = respelled(key, value)
@@ -95,7 +95,7 @@ def from_file(path: Path) -> Layer:
     for key, value in _flatten(document, ()):
         line = next(lines[key[:end]] for end in range(len(key), 0, -1) if key[:end] in lines)
         source, name = f"{path}:{line}", ".".join(key)
-        # A quoted part may hold a dot, and is then no known key however it reads when joined.
+        # A quoted part may contain a dot. Such a key is unknown even if the joined name matches.
         if name in KEYS and KEYS[name].path == key:
             layer.put(name, value, source)
         elif key in TABLES:
@@ -108,7 +108,7 @@ def from_file(path: Path) -> Layer:
 def _flatten(
     table: Mapping[str, object], prefix: tuple[str, ...]
 ) -> Iterator[tuple[tuple[str, ...], object]]:
-    """Paths with values; known tables are entered, an unknown one is a single entry."""
+    """Yield (path, value) pairs. Recurse into known tables; yield an unknown table as one pair."""
     for part, value in table.items():
         path = (*prefix, part)
         if path in TABLES and isinstance(value, dict):
@@ -129,7 +129,7 @@ def _syntax_problem(path: Path, text: str, message: str) -> str:
 
 
 def _cause(text: str, line: str, column: str) -> str:
-    """What TOML's own words leave open, where the line shows it."""
+    """Return a hint to append to a TOML syntax error, or '' if the line shows no known cause."""
     lines = text.split("\n")
     written = lines[int(line) - 1] if int(line) <= len(lines) else ""
     if odd := lookalike(written[int(column) - 1 : int(column)]):
@@ -159,16 +159,16 @@ def from_environment(env: Mapping[str, str]) -> Layer:
 
 
 def _warn_unknown(layer: Layer, variable: str) -> None:
-    # Other programs share the prefix too, so outside our sections only a near miss counts.
-    ours = variable.startswith(_SECTIONS)
-    near = suggest(variable, [*VARIABLES, *SHORT_VARIABLES], 0.6 if ours else 0.9)
-    if ours or near:
+    # Other programs use the prefix too, so outside the known sections warn only on a near match.
+    in_known_section = variable.startswith(_SECTIONS)
+    near = suggest(variable, [*VARIABLES, *SHORT_VARIABLES], 0.6 if in_known_section else 0.9)
+    if in_known_section or near:
         hint = f"; did you mean {near}?" if near else ""
         layer.warnings.append(f"environment {variable}: not a setting, ignored{hint}")
 
 
 def from_flags(flags: Mapping[str, str]) -> Layer:
-    """Read ``dotted.key`` to text, as the command line gives it."""
+    """Read command-line flags, given as a mapping from ``dotted.key`` to text."""
     layer = Layer()
     for name, text in flags.items():
         if name in KEYS:

@@ -1,4 +1,4 @@
-"""Settings from file, environment and flags: checked as a whole, loaded once at start."""
+"""Loads the settings from file, environment and flags at startup, and validates them together."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ DEFAULT_PATH = Path("/etc/blixard/blixard.toml")
 
 
 class ConfigError(BlixardError):
-    """Everything that is wrong with the configuration, one problem a line.
+    """All problems found in the configuration, one per line.
 
-    :param problems: each ``SOURCE: KEY: TEXT``, where SOURCE is ``FILE:LINE``,
+    :param problems: each has the form ``SOURCE: KEY: TEXT``, where SOURCE is ``FILE:LINE``,
         ``environment VARIABLE`` or ``command line``.
     """
 
@@ -33,11 +33,11 @@ class ConfigError(BlixardError):
 
 @dataclass(frozen=True)
 class Loaded:
-    """The outcome of loading.
+    """The result of loading the settings.
 
-    ``settings`` has every derived default filled in (node.name, sockets, image store).
-    ``warnings`` are sentences for the log. ``sources`` tells for each key that was set where its
-    value came from; a key that is missing has its default.
+    ``settings`` has every derived default filled in (node.name, sockets, image store). ``warnings``
+    are messages for the log. ``sources`` maps each explicitly set key to the source of its value. A
+    key that is not in ``sources`` has its default value.
     """
 
     settings: Settings
@@ -52,12 +52,12 @@ def load(
     *,
     host_name: Callable[[], str] = socket.gethostname,
 ) -> Loaded:
-    """Load the settings; flags win over the environment, that over the file, that over defaults.
+    """Load the settings. The precedence is flags, then environment, then file, then defaults.
 
-    :param path: the configuration file, which must exist; None for none.
-    :param env: the process environment; variables that are not the daemon's are passed over.
-    :param flags: dotted key to text, from the command line.
-    :raises ConfigError: with every problem found in all three places.
+    :param path: the configuration file, which must exist, or None to read no file.
+    :param env: the process environment. Variables that are not daemon settings are ignored.
+    :param flags: maps dotted keys to text from the command line.
+    :raises ConfigError: with every problem found in all three sources.
     """
     layers = [
         from_file(path) if path is not None else Layer(),
@@ -71,7 +71,7 @@ def load(
     bad = {name for layer in layers for name in layer.bad}
     settings = with_derived(_build(chosen), host_name())
     for clash in clashes(settings):
-        # A bad value was left out, so a clash with its default would be nobody's doing.
+        # An invalid value was replaced by its default, so a conflict involving it would mislead.
         if bad.isdisjoint(clash.keys):
             sources = [chosen[key].source for key in clash.keys if key in chosen]
             problems.append(f"{(sources or ['defaults'])[0]}: {clash.keys[0]}: {clash.text}")

@@ -1,4 +1,4 @@
-"""The tables ``[networks.NAME]``: what is wrong with one, and their form in flags and variables."""
+"""Validates the ``[networks.NAME]`` tables and builds them from flags and variables."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _BARE = re.compile(r"[A-Za-z0-9_-]+")
 
 
 def problem(value: object) -> str | None:
-    """What is wrong with the tables, with what would be right; None when they are right."""
+    """Return an error message for the first invalid table, or None if all tables are valid."""
     if not isinstance(value, dict):
         return f"expected {EXPECTED}"
     found = (_problem_of_one(name, table) for name, table in value.items())
@@ -42,5 +42,5 @@ def _problem_of_one(name: str, table: object) -> str | None:
 
 
 def from_pairs(pairs: Mapping[str, str]) -> dict[str, dict[str, str]]:
-    """The tables that flags and variables give as ``lan=br0,dmz=br1``."""
+    """Build the tables from pairs given in a flag or variable as ``lan=br0,dmz=br1``."""
     return {name: {"bridge": bridge} for name, bridge in pairs.items()}

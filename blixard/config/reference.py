@@ -1,6 +1,6 @@
-"""Texts made from the table of keys: docs/configuration.md and packaging/blixard.toml.
+"""Generates docs/configuration.md and packaging/blixard.toml from the table of keys.
 
-Write them anew after a change of settings::
+Regenerate both files after changing a setting::
 
     python -m blixard.config.reference docs > docs/configuration.md
     python -m blixard.config.reference sample > packaging/blixard.toml
@@ -75,7 +75,7 @@ Where all addresses of a subnet are taken, one that is free on the VM's node is 
 
 
 def docs() -> str:
-    """The reference page, Markdown."""
+    """Return the reference page as Markdown."""
     parts = [_INTRODUCTION, "## Short environment variables\n"]
     parts.append("| Variable | Setting |\n|---|---|")
     parts += [f"| `{variable}` | `{name}` |" for variable, name in SHORT_VARIABLES.items()]
@@ -105,7 +105,7 @@ _SAMPLE_NETWORK = """
 
 
 def sample() -> str:
-    """The sample file: every key with its default, commented out."""
+    """Return the sample file, which lists every key with its default, commented out."""
     parts = [
         "# Settings of blixardd. Each line that starts with # and a key shows the default.",
         "# docs/configuration.md says what each key accepts.",

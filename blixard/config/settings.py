@@ -1,8 +1,8 @@
-"""The daemon's settings as frozen values, one group for each component.
+"""Declares the daemon's settings as immutable values, with one group per component.
 
-Every field carries its description, its unit and its limits; ``keys`` reads them from here, so
-the loader's messages, docs/configuration.md and packaging/blixard.toml cannot drift from them.
-A component receives its own group and nothing else.
+Every field declares its description, unit and limits. `blixard.config.keys` reads them from here,
+so the loader's messages, docs/configuration.md and packaging/blixard.toml stay consistent. Each
+component receives only its own group.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ def _meta(
     ge: int | None = None,
     le: int | None = None,
 ) -> Meta:
-    """Metadata of one field; ``form`` names an entry of ``forms.FORMS``."""
+    """Return the metadata of a field. ``form`` is a key of `blixard.config.forms.FORMS`."""
     return Meta(description=description, ge=ge, le=le, extra={"unit": unit, "form": form})
 
 
 class Node(msgspec.Struct, frozen=True, kw_only=True):
-    """Who this node is and where it keeps its files."""
+    """The identity and directories of this node."""
 
     name: Annotated[
         str, _meta("Name of this node in the cluster. Empty: the host's short name.", form="name?")
@@ -127,7 +127,7 @@ ServiceGroup = Literal[
 
 
 class Strategy(msgspec.Struct, frozen=True, kw_only=True):
-    """Which transport carries what between nodes."""
+    """The choice of transport for each kind of traffic between nodes."""
 
     prefer_iroh_for: Annotated[
         tuple[ServiceGroup, ...],
@@ -143,7 +143,7 @@ class Strategy(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Transport(msgspec.Struct, frozen=True, kw_only=True):
-    """The wires this node serves."""
+    """The transports that this node serves."""
 
     mode: Annotated[
         Literal["grpc", "iroh", "dual"],
@@ -201,7 +201,7 @@ class P2p(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Migration(msgspec.Struct, frozen=True, kw_only=True):
-    """Running VMs on their way from node to node."""
+    """Live migration of VMs between nodes."""
 
     bind_address: Annotated[
         str,
@@ -370,13 +370,13 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True):
-    """One network to which VMs can connect: a bridge of the host."""
+    """A network that VMs can connect to, backed by a host bridge."""
 
     bridge: str
 
 
 class Etcd(msgspec.Struct, frozen=True, kw_only=True):
-    """The etcd that keeps the log where consensus.engine is etcd. The same on all nodes."""
+    """The etcd that stores the log if consensus.engine is etcd. Must be the same on all nodes."""
 
     endpoints: Annotated[
         tuple[str, ...],
@@ -426,7 +426,7 @@ class Consensus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Cluster(msgspec.Struct, frozen=True, kw_only=True):
-    """The other members of the cluster."""
+    """Communication with the other nodes, and joining a cluster."""
 
     bind_address: Annotated[
         str,
@@ -496,7 +496,7 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """What one caller may ask of this node. Callers on Unix sockets are not limited."""
+    """Rate limits per caller on this node. Callers on Unix sockets are not limited."""
 
     calls_per_second: Annotated[
         int,
@@ -531,9 +531,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def with_derived(settings: Settings, host_name: str) -> Settings:
-    """Settings with every "Empty: ..." default replaced by the value it stands for.
+    """Return the settings with every "Empty: ..." default replaced by its derived value.
 
-    :param host_name: the host's name, short or fully qualified; used when node.name is empty.
+    :param host_name: the host's short or fully qualified name, used if node.name is empty.
     """
     replace = msgspec.structs.replace
     node = replace(settings.node, name=settings.node.name or host_name.partition(".")[0].lower())

@@ -1,4 +1,4 @@
-"""Settings as people type them, brought into the one form that is checked and used. Pure."""
+"""Normalizes the accepted spellings of setting values to a canonical form. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ _URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://([^/]*)(.*)", re.DOTALL)
 
 
 def respelled(key: Key, value: object) -> object:
-    """The value as the key's checks want it. What is no spelling of one stays, for them to name.
+    """Return the canonical form of a value. Leave an unrecognized value for validation to report.
 
-    :raises SpellingError: for a size or duration that is none, and for what could be two things.
+    :raises SpellingError: for an invalid size or duration, or for an ambiguous value.
     """
     if key.kind is Kind.LIST and isinstance(value, list):
         return [_text(key, item) if isinstance(item, str) else item for item in value]

@@ -1,4 +1,4 @@
-"""Small text files that people name: read with a limit, in the encodings that editors save."""
+"""Reads small user-supplied text files with a size limit, in the encodings that editors use."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from blixard.model.saved_text import decode
 from blixard.model.sizes import format_bytes
 
 BYTES_MAX = 4 << 20
-"""More than any text that is taken, user-data in UTF-32 too."""
+"""Larger than any accepted text, including user-data encoded as UTF-32."""
 
 
 class TooLarge(ValueError):
-    """A file that cannot be the text that is wanted: a disk image in its place, for instance."""
+    """The file is too large to be the expected text, for example a disk image passed by mistake."""
 
     def __init__(self, size: int | None) -> None:
         has = "it is" if size is None else f"{format_bytes(size)} are"
@@ -22,7 +22,10 @@ class TooLarge(ValueError):
 
 
 def read_text(path: Path) -> str:
-    """The text of a file. :raises OSError, TooLarge, NotText: where there is none."""
+    """Return the text of a file.
+
+    :raises OSError, TooLarge, NotText: if the file is unreadable, too large or not text.
+    """
     with path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         if size > BYTES_MAX:
@@ -31,7 +34,7 @@ def read_text(path: Path) -> str:
 
 
 def read_stream(stream: BinaryIO) -> str:
-    """As `read_text`, where the size shows only by reading: of a pipe or a device."""
+    """Return the text of a stream whose size is unknown in advance, such as a pipe or a device."""
     data = stream.read(BYTES_MAX + 1)
     if len(data) > BYTES_MAX:
         raise TooLarge(None)

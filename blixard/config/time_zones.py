@@ -1,4 +1,4 @@
-"""Time zones by name, out of this host's database of them."""
+"""Resolves time zone names using this host's tz database."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ _REGIONS = frozenset(
 
 
 def zone_name(text: str) -> str:
-    """The name of a zone such as ``europe/berlin`` or ``New York``; ``UTC`` for none. Blocking.
+    """Return the canonical zone name for text such as ``europe/berlin`` or ``New York``.
 
-    :raises SpellingError: otherwise.
+    Returns ``UTC`` for empty text. Blocking.
+
+    :raises SpellingError: if the text does not identify exactly one zone.
     """
     given = text.strip().lower().replace(" ", "_")
     if given in _UTC:
@@ -45,8 +47,9 @@ def zone_name(text: str) -> str:
 
 @cache
 def zone(name: str) -> tzinfo | None:
-    """The zone of a name that `zone_name` gave, perhaps on another host; None where this one does
-    not have it.
+    """Return the zone for a name from `zone_name`, or None if this host lacks the zone.
+
+    The name may have been resolved on another host.
     """
     if name == "UTC":
         return UTC
@@ -57,7 +60,7 @@ def zone(name: str) -> tzinfo | None:
 
 
 def zone_or_utc(name: str) -> tzinfo:
-    """As `zone`: a backup at the wrong hour is better than none."""
+    """Return the zone, falling back to UTC: a backup at the wrong hour is better than no backup."""
     return zone(name) or UTC
 
 
@@ -78,7 +81,7 @@ def _known() -> dict[str, str]:
 
 
 def _links() -> dict[str, str]:
-    """The aliases in the database's source file, each with its zone."""
+    """Return the aliases in the database's source file, each mapped to its zone."""
     for directory in TZPATH:
         with suppress(OSError):
             lines = map(str.split, Path(directory, "tzdata.zi").read_text("utf-8").splitlines())

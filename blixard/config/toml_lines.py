@@ -1,7 +1,7 @@
-"""Line numbers of the keys in a TOML 1.0 document, which ``tomllib`` does not report.
+"""Finds the line numbers of the keys in a TOML 1.0 document, which ``tomllib`` does not report.
 
-The scanner runs on documents that ``tomllib`` accepted, so it skips values instead of checking
-them; what it must get right is where a value ends.
+The scanner runs only on documents that ``tomllib`` has accepted. It therefore skips values without
+validating them, and only needs to find where each value ends.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ Path = tuple[str, ...]
 
 
 def key_lines(text: str) -> dict[Path, int]:
-    """Map each key and table to the line (from 1) on which it is first named.
+    """Map each key and table to the 1-based line on which it first appears.
 
-    Elements of an array of tables share one path: the first element's keys are reported.
+    Elements of an array of tables share one path, so the first element's keys are reported.
 
-    :param text: a valid TOML document; another one gives a meaningless answer.
+    :param text: a valid TOML document. The result is undefined for an invalid document.
     """
     scanner = _Scanner(text.replace("\r\n", "\n"))
     scanner.document()
@@ -65,7 +65,7 @@ class _Scanner:
         self._value(path)
 
     def _key(self, prefix: Path) -> Path:
-        """Read a dotted key and record it and each table it names on the way."""
+        """Read a dotted key, and record the line of the key and of each of its parent tables."""
         path = prefix
         while True:
             match = self._match(_KEY_PART)

@@ -1,4 +1,4 @@
-"""The metrics of the backup stores in a node's settings."""
+"""Defines the metrics of the backup stores that are configured on a node."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from prometheus_client import CollectorRegistry, Gauge
 
 
 class BackupStoreMetrics:
-    """Nodes that share a store report the same values. A store has none until it has been read."""
+    """Metrics per backup store. Nodes that share a store report the same values.
+
+    A store has no series until it has been read.
+    """
 
     def __init__(self, registry: CollectorRegistry) -> None:
         gauge = partial(Gauge, labelnames=("store",), registry=registry)

@@ -1,6 +1,6 @@
-"""The log: structlog for our own events, and the standard library's loggers through it.
+"""Configures logging: structlog for Blixard's events, with standard library loggers routed to it.
 
-Everything, a library's message and a traceback included, passes the same redaction last.
+All output, including library messages and tracebacks, is redacted just before it is rendered.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ import re
 import sys
 from typing import Literal, TextIO
 
-# structlog looks for rich, to colour tracebacks. Ours are plain, and rich brings 66 modules.
+# structlog imports rich, if available, to colour tracebacks. Blixard prints plain tracebacks, so
+# block that import, which would load 66 modules.
 _rich: object = sys.modules.setdefault("rich", None)  # type: ignore[arg-type]
 
 import structlog  # noqa: E402
@@ -24,8 +25,8 @@ if _rich is None:
 
 Level = Literal["debug", "info", "warning", "error"]
 
-# One line a request, or a frame: only worth it when somebody debugs. Not hpack, which would then
-# log tokens: the HTTP/2 session keeps it quiet.
+# These loggers write a line per request or frame, which is only useful for debugging. hpack is left
+# out because it logs tokens at debug level; the HTTP/2 session silences it.
 _CHATTY = ("aiohttp.access", "asyncio", "grpc")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _RESERVED = ("_record", "_from_structlog")
@@ -35,7 +36,7 @@ _DEBUG_PRIORITY = 7
 
 
 class _JournalHandler(logging.StreamHandler[TextIO]):
-    """Begins each line with its syslog priority, which journald takes off and stores."""
+    """Prefixes each line with its syslog priority, which journald strips and stores."""
 
     def format(self, record: logging.LogRecord) -> str:
         reached = (priority for level, priority in _PRIORITIES if record.levelno >= level)
@@ -44,7 +45,11 @@ class _JournalHandler(logging.StreamHandler[TextIO]):
 
 
 def _is_journal(stream: TextIO) -> bool:
-    """JOURNAL_STREAM is inherited by processes whose output goes elsewhere: systemd.exec(5)."""
+    """Return whether the stream is connected to journald.
+
+    Device and inode are compared because processes with redirected output also inherit
+    JOURNAL_STREAM. See systemd.exec(5).
+    """
     try:
         status = os.fstat(stream.fileno())
     except OSError:
@@ -53,11 +58,11 @@ def _is_journal(stream: TextIO) -> bool:
 
 
 def configure(level: Level, form: Literal["text", "json"], stream: TextIO | None = None) -> None:
-    """Send all logging of this process to a stream; may be called again to change it.
+    """Send all logging of this process to a stream. May be called again to reconfigure.
 
-    :param stream: standard error when None.
-    :param form: ``text``: one line an event, with colours on a terminal; ``json``: one object a
-        line with ``timestamp`` (ISO 8601, UTC), ``level``, ``logger`` and ``event``.
+    :param stream: the destination, or None for standard error.
+    :param form: ``text`` writes one line per event, with colours on a terminal. ``json`` writes one
+        object per line with ``timestamp`` (ISO 8601, UTC), ``level``, ``logger`` and ``event``.
     """
     stream = stream or sys.stderr
     shared: list[Processor] = [
@@ -109,16 +114,16 @@ def _renderers(form: str, *, colors: bool) -> list[Processor]:
 
 
 def redact_event(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-    """Processor: hide secrets in every value of an event."""
+    """Hide secrets in every value of an event (a structlog processor)."""
     return {
         key: value if key in _RESERVED else redact_item(key, value) for key, value in event.items()
     }
 
 
 def escape_controls(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-    """Processor: keep an event on its line, so that no value can forge another or move a cursor.
+    """Escape control characters, so that a value cannot forge a log line or move the cursor.
 
-    Tracebacks and stacks keep their lines.
+    A structlog processor. Tracebacks and stacks keep their line breaks.
     """
     return {
         key: _CONTROL.sub(_escaped, value)

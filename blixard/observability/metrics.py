@@ -1,7 +1,7 @@
-"""Prometheus metrics: every name, label and unit of the daemon, in one place.
+"""Defines the names, labels and units of the daemon's Prometheus metrics.
 
-A label's values come from small fixed sets (wires, methods of the schema, codes, VM states,
-members), never from what a caller sent: each new combination is a time series for ever.
+Label values must come from small fixed sets (transports, RPC methods, error codes, VM states,
+nodes) and never from caller input, because each new combination creates a permanent time series.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ _COMMIT_SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0
 
 
 class Metrics:
-    """One daemon's metrics in a registry of their own, so that two daemons share a process.
+    """The metrics of one daemon. A separate registry lets several daemons share a process.
 
-    The process's own figures (``blixard_process_start_time_seconds``, CPU, memory, open files)
-    are among them.
+    Includes the process metrics: ``blixard_process_start_time_seconds``, CPU, memory and open
+    files.
     """
 
     def __init__(self, *, version: str, node: str) -> None:
@@ -104,7 +104,8 @@ class Metrics:
         self.standbys = StandbyMetrics(self.registry)
         self.transports = TransportMetrics(self.registry)
         self._vm_states: set[str] = set()
-        # To find a series by its labels takes longer than to count. None of these is ever removed.
+        # Looking up a series by its labels costs more than updating it. Caching is safe because
+        # these series are never removed.
         self._requests = cache(self.requests.labels)
         self._request_seconds = cache(self.request_seconds.labels)
         self._proposals = cache(self.proposals.labels)
@@ -120,29 +121,32 @@ class Metrics:
         self._request_seconds(wire, service, method).observe(seconds)
 
     def count_proposal(self, code: str) -> None:
-        """:param code: ``ok`` or an error code's value."""
+        """Count one proposal.
+
+        :param code: ``ok`` or an error code's value.
+        """
         self._proposals(code).inc()
 
     def set_vms(self, by_state: Mapping[str, int]) -> None:
-        """Set the number of VMs in each state; a state seen before and now missing has none."""
+        """Set the number of VMs in each state. A state that is no longer listed is set to 0."""
         _by_vm_state(self.cluster.vms, by_state)
         self._vm_states |= by_state.keys()
         for state in self._vm_states:
             self.vms.labels(state).set(by_state.get(state, 0))
 
     def render(self) -> bytes:
-        """All metrics in Prometheus's text format, of type ``CONTENT_TYPE``."""
+        """Return all metrics in the Prometheus text format, of type ``CONTENT_TYPE``."""
         return generate_latest(self.registry)
 
 
 def _by_vm_state(gauge: Gauge, by_state: Mapping[str, int]) -> None:
-    """Every state, so that a rule need not tell 0 from nothing."""
+    """Set a series for every VM state, so that alert rules need not handle missing series."""
     for state in VmState:
         gauge.labels(state.value).set(by_state.get(state.value, 0))
 
 
 class ClusterMetrics(Collector):
-    """What every node says alike: of several nodes one takes the greatest, not the sum."""
+    """Cluster-wide metrics. Every node reports the same values, so aggregate with max, not sum."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self._images = self._image_bytes = 0
@@ -185,12 +189,12 @@ class ClusterMetrics(Collector):
             self._operations.labels(kind.value, state.value).set(counts.get((kind, state), 0))
 
     def collect(self) -> Iterator[Metric]:
-        """The figures of images, under today's names and the earlier ones."""
+        """Yield the image metrics under both their current and their former names."""
         images, size = "Images of the whole cluster", "Bytes of the cluster's images, each once"
         earlier = "; the earlier name of blixard_cluster_"
         yield GaugeMetricFamily("blixard_cluster_images", f"{images}.", self._images)
         yield GaugeMetricFamily("blixard_cluster_image_bytes", f"{size}.", self._image_bytes)
-        # Without a type: it is no counter, and a gauge may not be called so.
+        # Untyped: the metric is not a counter, and a gauge's name must not end in _total.
         yield UnknownMetricFamily("blixard_images_total", f"{images}{earlier}images.", self._images)
         yield GaugeMetricFamily(
             "blixard_image_bytes", f"{size}{earlier}image_bytes.", self._image_bytes
@@ -198,7 +202,7 @@ class ClusterMetrics(Collector):
 
 
 class NodeMetrics:
-    """What this node has, and how it stands to the others."""
+    """Metrics of this node: VMs, image store, leadership, certificates and clock offsets."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         gauge = partial(Gauge, registry=registry)
@@ -238,7 +242,7 @@ def _bytes_over(carrier: Carrier, transfer: Transfer) -> int:
 
 
 class ImageTransferMetrics:
-    """Images that come to this node from others: images.mover.client.Observer."""
+    """Metrics of incoming image transfers. Implements `blixard.images.mover.client.Observer`."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self.bytes = Counter(
@@ -261,21 +265,21 @@ class ImageTransferMetrics:
         )
 
     def moved(self, before: Transfer, after: Transfer) -> None:
-        """A transfer to this node stands otherwise than before."""
+        """Record the progress of an incoming transfer between two of its states."""
         for carrier in Carrier:
-            came = _bytes_over(carrier, after) - _bytes_over(carrier, before)
-            if came > 0:
-                self.bytes.labels(carrier.value).inc(came)
+            received = _bytes_over(carrier, after) - _bytes_over(carrier, before)
+            if received > 0:
+                self.bytes.labels(carrier.value).inc(received)
         if after.phase in _ENDED and before.phase not in _ENDED:
             self.ended.labels(after.phase.value).inc()
 
     def lane_refused(self, why: str) -> None:
-        """Somebody was refused a lane."""
+        """Count a refused data channel connection."""
         self.refused.labels(why).inc()
 
 
 class MigrationMetrics:
-    """VMs on their way from node to node; for those that run, tunnels.client.Observer."""
+    """Metrics of VM migrations. Implements `blixard.tunnels.client.Observer` for live migration."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self._known: frozenset[str] | None = None
@@ -316,34 +320,35 @@ class MigrationMetrics:
         )
 
     def over(self, operations: Iterable[OperationRecord]) -> None:
-        """Count those that were not there before, of all that have ended here.
+        """Count the newly finished operations, given all operations that finished on this node.
 
-        The first ones were counted by an earlier process, or are from before this node came.
+        The first call counts nothing: an earlier process counted those operations, or they finished
+        before this node joined.
         """
-        found = {one.id: one for one in operations}
+        found = {operation.id: operation for operation in operations}
         for key in found.keys() - (found.keys() if self._known is None else self._known):
             self._count(found[key])
         self._known = frozenset(found)
 
-    def _count(self, one: OperationRecord) -> None:
-        self.ended.labels(one.state.value).inc()
-        if one.state is OperationState.COMPLETED:
-            self.seconds.observe((one.since_ms - one.created_at_ms) / 1000)
-            if one.way is MigrationWay.LIVE:
-                self.downtime_seconds.observe(one.progress.downtime_ms / 1000)
+    def _count(self, operation: OperationRecord) -> None:
+        self.ended.labels(operation.state.value).inc()
+        if operation.state is OperationState.COMPLETED:
+            self.seconds.observe((operation.since_ms - operation.created_at_ms) / 1000)
+            if operation.way is MigrationWay.LIVE:
+                self.downtime_seconds.observe(operation.progress.downtime_ms / 1000)
 
     def carried(self, sent: int, received: int) -> None:
-        """So many bytes more were sent to other nodes, and came from them."""
+        """Count bytes sent to and received from other nodes."""
         self.bytes.labels("sent").inc(sent)
         self.bytes.labels("received").inc(received)
 
     def lane_refused(self, why: str) -> None:
-        """Somebody was refused a connection."""
+        """Count a refused migration connection."""
         self.refused.labels(why).inc()
 
 
 class TransportMetrics:
-    """What each transport to other nodes carries, by service group."""
+    """Metrics of calls to other nodes, by transport and service group."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         labels = ("transport", "group")
@@ -380,12 +385,12 @@ class TransportMetrics:
         )
 
     def connected(self, transport: str) -> Callable[[bool], None]:
-        """What to tell whenever a node begins to answer over a transport, or ceases to."""
+        """Return a callback for when a node becomes reachable (True) or unreachable (False)."""
         gauge = self.connections.labels(transport)
         return lambda begins: gauge.inc(1 if begins else -1)
 
     def figures(self) -> Mapping[tuple[str, str], Mapping[str, float]]:
-        """By transport and group: what each sample's name without its prefix counts."""
+        """Return the sample values by (transport, group), keyed by sample name without prefix."""
         found: dict[tuple[str, str], dict[str, float]] = {}
         for metric in (self.calls, self.fallbacks, self.errors, self.seconds):
             for family in metric.collect():

@@ -1,4 +1,4 @@
-"""Keep secrets out of the log: by the key they stand under, and by the form of a token."""
+"""Removes secrets from log output, recognizing them by key name or by format."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 HIDDEN = "[redacted]"
-# A token's id is no secret and helps to find which one it was.
+# A token's ID is not secret and is kept because it identifies the token.
 _TOKEN = re.compile(r"(blxe?_[0-9a-f]{12}_|blxt_)[A-Za-z0-9_-]+")
 _BEARER = re.compile(r"(?i)\b(bearer|basic)(\s+)[A-Za-z0-9._~+/=-]{8,}")
 _PRIVATE_KEY = re.compile(
@@ -14,12 +14,12 @@ _PRIVATE_KEY = re.compile(
 )
 _SECRET_WORDS = ("token", "secret", "password", "passwd", "passphrase", "user_data", "userdata")
 _SECRET_WORDS_WHOLE = ("authorization", "cookie", "set_cookie", "private_key", "key_pem")
-# Names that hold such a word and say nothing secret.
+# Keys that contain one of the words above but hold no secret.
 _HARMLESS = ("token_id", "token_name", "tokens_total")
 
 
 def redact(value: object) -> object:
-    """A copy of a log value with secrets hidden, however deep they are nested."""
+    """Return a copy of a log value with secrets hidden at every nesting level."""
     if isinstance(value, str):
         return redact_text(value)
     if isinstance(value, Mapping):
@@ -28,24 +28,24 @@ def redact(value: object) -> object:
         return [redact(item) for item in value]
     if value is None or isinstance(value, int | float):
         return value
-    # Anything else reaches the log by its text.
+    # Any other value is logged as its string form.
     return redact_text(str(value))
 
 
 def redact_item(key: str, value: object) -> object:
-    """The value to log under a key."""
+    """Return the value to log under a key, hiding it entirely if the key denotes a secret."""
     return HIDDEN if is_secret_key(key) and value not in (None, "") else redact(value)
 
 
 def redact_text(text: str) -> str:
-    """A text with tokens, credentials of HTTP and private keys hidden."""
+    """Return the text with tokens, HTTP credentials and private keys hidden."""
     text = _TOKEN.sub(rf"\1{HIDDEN}", text)
     text = _BEARER.sub(rf"\1\2{HIDDEN}", text)
     return _PRIVATE_KEY.sub(HIDDEN, text)
 
 
 def is_secret_key(key: str) -> bool:
-    """Whether values under such a key are secret by its name."""
+    """Return whether the key's name indicates a secret value."""
     plain = key.lower().replace("-", "_")
     if plain in _HARMLESS:
         return False

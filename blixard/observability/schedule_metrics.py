@@ -1,4 +1,4 @@
-"""The metrics of schedules of backups. Their names are labels, and go when they go."""
+"""Defines the metrics of backup schedules. A schedule's series are removed with the schedule."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.model.schedule import RunState, ScheduledVm
 
 
 class ScheduleMetrics:
-    """Every node says the same, so a node that is down is told of by the others."""
+    """Metrics per schedule. Every node reports all VMs, including those on a node that is down."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         gauge = partial(Gauge, registry=registry)
@@ -33,7 +33,7 @@ class ScheduleMetrics:
         )
 
     def set(self, schedules: Mapping[str, Sequence[ScheduledVm]], now_ms: int) -> None:
-        """Set how each schedule stands with its VMs."""
+        """Replace the metrics with the current backup status of each schedule's VMs."""
         for gauge in (self._vms, self._overdue, self._late):
             gauge.clear()
         for name, vms in schedules.items():
@@ -41,5 +41,5 @@ class ScheduleMetrics:
             for state in RunState:
                 self._vms.labels(name, state.value).set(states[state])
             self._overdue.labels(name).set(sum(vm.overdue for vm in vms))
-            owed_ms = min((vm.due_at_ms for vm in vms if vm.due_at_ms), default=now_ms)
-            self._late.labels(name).set(max(0, now_ms - owed_ms) / 1000)
+            earliest_due_ms = min((vm.due_at_ms for vm in vms if vm.due_at_ms), default=now_ms)
+            self._late.labels(name).set(max(0, now_ms - earliest_due_ms) / 1000)

@@ -1,4 +1,7 @@
-"""The metrics of standby copies. Which VM is late, `blixard vm list` says: names are no labels."""
+"""Defines the metrics of VM disk replication.
+
+VM names are not used as labels. `blixard vm list` shows which VMs have late replicas.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 
 class StandbyMetrics:
-    """A part of `Metrics`."""
+    """The replication metrics within `Metrics`."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self._vms = Gauge(
@@ -56,12 +59,12 @@ class StandbyMetrics:
         )
 
     def set_vms(self, late: Collection[bool], ages: Collection[int]) -> None:
-        """Whether the copies of each protected VM are late, and the age of its newest one."""
+        """Set the gauges from each replicated VM's late flag and replication lag in seconds."""
         self._vms.labels("late").set(sum(late))
         self._vms.labels("in_time").set(len(late) - sum(late))
         self._age.set(max(ages, default=0))
 
     def sent(self, count: int, whole: bool) -> None:
-        """An attempt has sent so many bytes."""
+        """Count a replication attempt, the bytes it sent and whether it completed."""
         self._sent_bytes.inc(count)
         self._renewals.labels("whole" if whole else "unfinished").inc()

@@ -1,4 +1,4 @@
-"""What the .proto files say of each method, in the comment above its rpc line."""
+"""Extracts the comment above each rpc line in the .proto files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _COMMENT = "//"
 
 @cache
 def method_comments() -> dict[str, str]:
-    """Comment by ``Service/Method``, as one line; methods without one are left out."""
+    """Return one-line comments by ``Service/Method``, omitting methods without a comment."""
     folder = resources.files("blixard.schema").joinpath("proto", "blixard", "v1")
     files = sorted((file for file in folder.iterdir()), key=lambda file: file.name)
     return {
@@ -25,7 +25,7 @@ def method_comments() -> dict[str, str]:
 
 
 def parse(source: str) -> dict[str, str]:
-    """The comments of one file."""
+    """Return the method comments in the source of one .proto file."""
     found: dict[str, str] = {}
     service, pending = "", []
     for line in map(str.strip, source.splitlines()):

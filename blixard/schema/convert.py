@@ -1,10 +1,12 @@
-"""The one converter between model Structs and protobuf messages, driven by descriptors.
+"""Converts between model Structs and protobuf messages, using the message descriptors.
 
-Fields pair by name; a Struct pairs with the message of its class's name. For each class the
-plan is computed once. Enums cross as numbers and are strings inside: ``VM_STATE_RUNNING`` is
-``VmState.RUNNING`` ("running"). A field of type ``X | None`` is None where the message has
-none, or where its enum is unspecified; a text that can be UNSET is so where the message's is
-empty. Other absent fields take the Struct's default.
+A Struct corresponds to the message with its class name, and fields are matched by name. The
+conversion plan is computed once per class. Enums are numbers in messages and strings in Structs:
+``VM_STATE_RUNNING`` is ``VmState.RUNNING`` ("running").
+
+A field of type ``X | None`` is None if the message omits it or its enum value is unspecified. A
+string field that can be UNSET is UNSET if the message's string is empty. Other absent fields take
+the Struct's default.
 """
 
 from __future__ import annotations
@@ -30,9 +32,9 @@ V = TypeVar("V", bound=Value)
 
 
 class _Field(NamedTuple):
-    """How one field crosses. `put(message, value)` writes it; `get(message)` reads it.
+    """The converter for one field. `put(message, value)` writes it and `get(message)` reads it.
 
-    `always`: an empty value is written too, for it differs from none.
+    If `always` is true, an empty value is written too, because it differs from an absent value.
     """
 
     name: str
@@ -42,7 +44,10 @@ class _Field(NamedTuple):
 
 
 class _Reader(NamedTuple):
-    """Most fields of a message are absent: `absent` is the value that has none."""
+    """The decoding plan for a class. `absent` is the Struct decoded from an empty message.
+
+    Decoding starts from `absent` because most fields of a typical message are not set.
+    """
 
     absent: Any
     mappings: tuple[str, ...]
@@ -50,37 +55,37 @@ class _Reader(NamedTuple):
 
 
 def to_message(value: Value) -> Message:
-    """The protobuf twin of a Struct."""
+    """Convert a Struct to its protobuf message."""
     message = message_class(type(value).__name__)()
     _fill(message, value)
     return message
 
 
 def from_message(cls: type[V], message: Message) -> V:
-    """The Struct twin of a message.
+    """Convert a protobuf message to its Struct.
 
     :raises BlixardError: INVALID_ARGUMENT for an enum number that this version does not know.
     """
     absent, mappings, by_number = _reader(cls)
     fields: dict[str, Any] = {}
-    for name in mappings:  # no two values share one
+    for name in mappings:  # each Struct needs its own dict
         fields[name] = {}
-    for twin, _ in message.ListFields():
-        name, _, get, _ = by_number[twin.number]
+    for proto_field, _ in message.ListFields():
+        name, _, get, _ = by_number[proto_field.number]
         fields[name] = get(message)
     value: V = replace(absent, **fields)
     return value
 
 
 def encode(value: Value) -> bytes:
-    """The protobuf wire form of a Struct."""
+    """Serialize a Struct in the protobuf wire format."""
     return to_message(value).SerializeToString(deterministic=True)
 
 
 def decode(cls: type[V], data: bytes) -> V:
-    """The Struct of a protobuf wire form.
+    """Parse a Struct from the protobuf wire format.
 
-    :raises BlixardError: INVALID_ARGUMENT where the bytes are not such a message.
+    :raises BlixardError: INVALID_ARGUMENT if the bytes are not a valid message of that type.
     """
     try:
         message = message_class(cls.__name__).FromString(data)
@@ -100,33 +105,35 @@ def _fill(message: Message, value: Value) -> None:
 @cache
 def _reader(cls: type[Value]) -> _Reader:
     empty = message_class(cls.__name__)()
-    twins = descriptor(cls.__name__).fields_by_name
+    proto_fields = descriptor(cls.__name__).fields_by_name
     absent = {field.name: field.get(empty) for field in _plan(cls)}
     mappings = tuple(name for name, value in absent.items() if isinstance(value, dict))
-    return _Reader(cls(**absent), mappings, {twins[one.name].number: one for one in _plan(cls)})
+    return _Reader(
+        cls(**absent), mappings, {proto_fields[field.name].number: field for field in _plan(cls)}
+    )
 
 
 @cache
 def _plan(cls: type[Value]) -> tuple[_Field, ...]:
     hints = typing.get_type_hints(cls)
-    twin = descriptor(cls.__name__).fields_by_name
+    proto_fields = descriptor(cls.__name__).fields_by_name
     defaults = {field.name: field.default for field in msgspec.structs.fields(cls)}
     return tuple(
-        _field(twin[name], hints[name], defaults[name])._replace(
-            always=twin[name].has_presence or twin[name].enum_type is not None
+        _field(proto_fields[name], hints[name], defaults[name])._replace(
+            always=proto_fields[name].has_presence or proto_fields[name].enum_type is not None
         )
         for name in cls.__struct_fields__
     )
 
 
-def _field(twin: FieldDescriptor, hint: Any, default: Any) -> _Field:
-    name = twin.name
+def _field(proto_field: FieldDescriptor, hint: Any, default: Any) -> _Field:
+    name = proto_field.name
     if hint == str | UnsetType:
         return _Field(
             name, lambda m, v: setattr(m, name, v or ""), lambda m: getattr(m, name) or UNSET
         )
-    if UnsetType in typing.get_args(hint):  # a tuple that is left out where it is empty
-        given = _field(twin, hint.__args__[0], ())
+    if UnsetType in typing.get_args(hint):  # a tuple that is UNSET when empty
+        given = _field(proto_field, hint.__args__[0], ())
         return _Field(name, lambda m, v: given.put(m, v or ()), lambda m: given.get(m) or UNSET)
     if isinstance(hint, types.UnionType):
         (hint,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
@@ -136,11 +143,11 @@ def _field(twin: FieldDescriptor, hint: Any, default: Any) -> _Field:
             name, lambda m, v: getattr(m, name).update(v), lambda m: dict(getattr(m, name))
         )
     if origin is tuple:
-        return _repeated(twin, hint.__args__[0])
+        return _repeated(proto_field, hint.__args__[0])
     if issubclass(hint, Value):
         return _nested(name, hint, default)
     if issubclass(hint, Enum):
-        return _enum(twin, hint, default)
+        return _enum(proto_field, hint, default)
     return _Field(name, lambda m, v: setattr(m, name, v), lambda m: getattr(m, name))
 
 
@@ -159,8 +166,8 @@ def _nested(name: str, cls: type[Value], default: Any) -> _Field:
     return _Field(name, put, get)
 
 
-def _enum(twin: FieldDescriptor, cls: type[Enum], default: Any) -> _Field:
-    name, to_number, from_number = twin.name, *_enum_tables(twin, cls)
+def _enum(proto_field: FieldDescriptor, cls: type[Enum], default: Any) -> _Field:
+    name, to_number, from_number = proto_field.name, *_enum_tables(proto_field, cls)
 
     def put(message: Any, value: Enum | None) -> None:
         if value is not None:
@@ -173,8 +180,8 @@ def _enum(twin: FieldDescriptor, cls: type[Enum], default: Any) -> _Field:
     return _Field(name, put, get)
 
 
-def _repeated(twin: FieldDescriptor, cls: type) -> _Field:
-    name = twin.name
+def _repeated(proto_field: FieldDescriptor, cls: type) -> _Field:
+    name = proto_field.name
     if issubclass(cls, Value):
 
         def put_messages(message: Any, values: tuple[Value, ...]) -> None:
@@ -188,7 +195,7 @@ def _repeated(twin: FieldDescriptor, cls: type) -> _Field:
             lambda m: tuple(from_message(cls, item) for item in getattr(m, name)),
         )
     if issubclass(cls, Enum):
-        to_number, from_number = _enum_tables(twin, cls)
+        to_number, from_number = _enum_tables(proto_field, cls)
         return _Field(
             name,
             lambda m, v: getattr(m, name).extend([to_number[item] for item in v]),
@@ -197,8 +204,10 @@ def _repeated(twin: FieldDescriptor, cls: type) -> _Field:
     return _Field(name, lambda m, v: getattr(m, name).extend(v), lambda m: tuple(getattr(m, name)))
 
 
-def _enum_tables(twin: FieldDescriptor, cls: type[Enum]) -> tuple[dict[Enum, int], dict[int, Enum]]:
-    enum = typing.cast("EnumDescriptor", twin.enum_type)
+def _enum_tables(
+    proto_field: FieldDescriptor, cls: type[Enum]
+) -> tuple[dict[Enum, int], dict[int, Enum]]:
+    enum = typing.cast("EnumDescriptor", proto_field.enum_type)
     prefix = enum.values_by_number[0].name.removesuffix("UNSPECIFIED")
     numbers = {value.name.removeprefix(prefix): value.number for value in enum.values}
     to_number = {member: numbers[member.name] for member in cls}

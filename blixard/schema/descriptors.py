@@ -1,7 +1,7 @@
-"""The compiled schema: descriptors and message classes of the package blixard.v1.
+"""Loads the compiled descriptors and message classes of the protobuf package blixard.v1.
 
-``descriptors.binpb`` is a FileDescriptorSet that scripts/compile-schema makes from ``proto/``;
-a test compiles again and compares. There is no generated Python to keep.
+``descriptors.binpb`` is a FileDescriptorSet that scripts/compile-schema builds from ``proto/``. A
+test recompiles the file and compares the result. No generated Python code is needed.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ PACKAGE = "blixard.v1"
 
 @cache
 def file_set() -> descriptor_pb2.FileDescriptorSet:
-    """The compiled FileDescriptorSet."""
+    """Return the compiled FileDescriptorSet."""
     data = resources.files("blixard.schema").joinpath("descriptors.binpb").read_bytes()
     return descriptor_pb2.FileDescriptorSet.FromString(data)
 
 
 @cache
 def pool() -> descriptor_pool.DescriptorPool:
-    """A descriptor pool of our own, so that nothing collides in the process-wide one."""
+    """Return a private descriptor pool, which avoids name collisions in the process-wide pool."""
     own = descriptor_pool.DescriptorPool()
     for file in file_set().file:
         own.Add(file)
@@ -33,11 +33,14 @@ def pool() -> descriptor_pool.DescriptorPool:
 
 
 def descriptor(name: str) -> Descriptor:
-    """The descriptor of message `name`. :raises KeyError: if there is none."""
+    """Return the descriptor of message `name`.
+
+    :raises KeyError: if the message does not exist.
+    """
     return pool().FindMessageTypeByName(f"{PACKAGE}.{name}")
 
 
 @cache
 def message_class(name: str) -> type[Message]:
-    """The message class of message `name` of blixard.v1."""
+    """Return the class of message `name` in blixard.v1."""
     return message_factory.GetMessageClass(descriptor(name))

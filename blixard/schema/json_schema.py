@@ -1,7 +1,8 @@
-"""JSON Schema (2020-12) of the Structs, from their hints and their twins in blixard.v1.
+"""Generates JSON Schema (2020-12) for Structs from their type hints and protobuf descriptors.
 
-Requests and replies differ: a request may leave out what has a default and may name nothing
-else; a reply carries every field but those that can be UNSET, and a newer daemon's may carry more.
+Requests and replies have different schemas. A request may omit fields that have a default and must
+not contain unknown fields. A reply contains every field except those that can be UNSET, and a reply
+from a newer daemon may contain additional fields.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from blixard.schema.plain_keywords import with_keywords
 
 Json = dict[str, Any]
 
-# OpenAPI has no formats without a sign, and generators take 32 bits for one that they do not know.
+# OpenAPI has no unsigned formats, and client generators treat an unknown format as 32 bits.
 _INTEGERS: dict[int, Json] = {
     FieldDescriptor.TYPE_UINT32: {"format": "int64", "minimum": 0, "maximum": 2**32 - 1},
     FieldDescriptor.TYPE_UINT64: {"format": "int64", "minimum": 0},
@@ -39,7 +40,7 @@ _SCALARS: dict[type, Json] = {
 
 
 Rules = Mapping[tuple[str, str], Rule]
-"""By (class name, field name)."""
+"""Validation rules, keyed by (class name, field name)."""
 
 
 def components(
@@ -48,19 +49,21 @@ def components(
     rules: Rules,
     always: Collection[tuple[str, str]],
 ) -> dict[str, Json]:
-    """The schema of every Struct and enum that these reach, by name, sorted.
+    """Return the schemas of all Structs and enums reachable from these types, sorted by name.
 
-    A Struct that is in requests and in replies has its name for replies and, for requests,
-    ``<Name>Input``.
+    A Struct used in both directions is named ``<Name>`` in replies and ``<Name>Input`` in requests.
 
-    :param always: fields of replies, as in `Rules`, that are never None though their type may be.
+    :param always: reply fields, keyed as in `Rules`, that are never None although their type allows
+        None.
     """
-    asked, told = _reached(requests), _reached(replies)
-    shared = frozenset(cls.__name__ for cls in asked & told if issubclass(cls, Value))
+    request_types, reply_types = _reached(requests), _reached(replies)
+    shared = frozenset(
+        cls.__name__ for cls in request_types & reply_types if issubclass(cls, Value)
+    )
     found: dict[str, Json] = {}
-    for cls in told:
+    for cls in reply_types:
         found[cls.__name__] = _struct(cls, always) if issubclass(cls, Value) else _enum(cls)
-    for cls in asked:
+    for cls in request_types:
         if issubclass(cls, Value):
             found[input_name(cls, shared)] = _request(cls, shared, rules)
         else:
@@ -69,12 +72,12 @@ def components(
 
 
 def input_name(cls: type, shared: frozenset[str]) -> str:
-    """The name of a Struct's schema in requests."""
+    """Return the name of a Struct's schema in requests."""
     return f"{cls.__name__}Input" if cls.__name__ in shared else cls.__name__
 
 
 def reference(name: str) -> Json:
-    """A reference to a component."""
+    """Return a reference to a component schema."""
     return {"$ref": f"#/components/schemas/{name}"}
 
 
@@ -102,20 +105,20 @@ def _struct(cls: type[Value], always: Collection[tuple[str, str]]) -> Json:
         name: _not_none(hint) if (cls.__name__, name) in always else hint
         for name, hint in typing.get_type_hints(cls).items()
     }
-    twins = descriptor(cls.__name__).fields_by_name
-    fields = {name: _field(hint, twins[name], frozenset()) for name, hint in hints.items()}
+    proto_fields = descriptor(cls.__name__).fields_by_name
+    fields = {name: _field(hint, proto_fields[name], frozenset()) for name, hint in hints.items()}
     carried = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
     return {**_described(cls), "type": "object", "required": carried, "properties": fields}
 
 
 def _request(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
     hints = typing.get_type_hints(cls)
-    twins = descriptor(cls.__name__).fields_by_name
+    proto_fields = descriptor(cls.__name__).fields_by_name
     fields, required = {}, []
     for name, hint in hints.items():
         rule = rules.get((cls.__name__, name), NO_RULE)
         given = _not_none(hint) if rule.required else hint
-        fields[name] = with_keywords(_field(given, twins[name], shared), rule.keywords)
+        fields[name] = with_keywords(_field(given, proto_fields[name], shared), rule.keywords)
         if rule.required:
             required.append(name)
     found = {**_described(cls), "type": "object", "properties": fields}
@@ -124,14 +127,14 @@ def _request(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
     return {**found, "additionalProperties": False}
 
 
-def _field(hint: Any, twin: FieldDescriptor, shared: frozenset[str]) -> Json:
+def _field(hint: Any, proto_field: FieldDescriptor, shared: frozenset[str]) -> Json:
     if UnsetType in typing.get_args(hint):
-        return _field(hint.__args__[0], twin, shared)
+        return _field(hint.__args__[0], proto_field, shared)
     if isinstance(hint, types.UnionType):
-        return {"anyOf": [_field(_not_none(hint), twin, shared), {"type": "null"}]}
+        return {"anyOf": [_field(_not_none(hint), proto_field, shared), {"type": "null"}]}
     origin = typing.get_origin(hint)
     if origin is tuple:
-        return {"type": "array", "items": _field(hint.__args__[0], twin, shared)}
+        return {"type": "array", "items": _field(hint.__args__[0], proto_field, shared)}
     if origin is dict:
         return {"type": "object", "additionalProperties": {"type": "string"}}
     if issubclass(hint, Value):
@@ -139,7 +142,7 @@ def _field(hint: Any, twin: FieldDescriptor, shared: frozenset[str]) -> Json:
     if issubclass(hint, Enum):
         return reference(hint.__name__)
     if hint is int:
-        return {"type": "integer", **_INTEGERS[twin.type]}
+        return {"type": "integer", **_INTEGERS[proto_field.type]}
     return dict(_SCALARS[hint])
 
 
@@ -151,5 +154,5 @@ def _not_none(hint: Any) -> Any:
 
 
 def _described(cls: type) -> Json:
-    said = inspect.cleandoc(cls.__dict__.get("__doc__") or "")
-    return {"description": said} if said else {}
+    description = inspect.cleandoc(cls.__dict__.get("__doc__") or "")
+    return {"description": description} if description else {}

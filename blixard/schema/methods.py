@@ -1,7 +1,7 @@
-"""The method table: everything a wire, a client or the pipeline must know of a method.
+"""Lists every RPC method with the properties that transports, clients and the pipeline need.
 
-Adding an RPC means: a message pair and an rpc line in ``schema/proto``, the Structs in
-``model.requests``, one row here, one handler in ``services``. The wires need no change.
+To add an RPC, add a message pair and an rpc line in ``schema/proto``, the Structs in
+`blixard.model.requests`, a row here and a handler in `blixard.services`. Transports need no change.
 """
 
 from __future__ import annotations
@@ -15,40 +15,40 @@ from blixard.model.base import Value
 
 
 class Kind(StrEnum):
-    """The shape of a call."""
+    """The streaming pattern of a call."""
 
     UNARY = "unary"
     SERVER_STREAM = "server_stream"
-    UPLOAD = "upload"  # a request, then bytes; one reply
-    BIDIRECTIONAL = "bidirectional"  # requests, the first at once; replies meanwhile
+    UPLOAD = "upload"  # one request followed by a byte stream; one reply
+    BIDIRECTIONAL = "bidirectional"  # two concurrent streams; the first request is immediate
 
 
 class Effect(StrEnum):
-    """What repeating a call does, and hence whether it may be repeated."""
+    """The effect of a call, which determines whether the call may be retried."""
 
     READ = "read"  # changes nothing
-    REPLICATED = "replicated"  # safe to repeat under its request id
-    LOCAL = "local"  # acts on one node; never repeated, never failed over
+    REPLICATED = "replicated"  # idempotent when retried with the same request ID
+    LOCAL = "local"  # acts on one node; never retried, on the same node or on another
 
 
 class Where(StrEnum):
-    """Which node of a cluster carries a call out, whichever is asked."""
+    """The node that executes a call, regardless of which node receives the call."""
 
-    HERE = "here"  # the one that is asked
-    LEADER = "leader"  # who leads the log: there decisions see the newest state
-    VM_NODE = "vm_node"  # the node of the VM called `name`
-    MEMBER = "member"  # the member called `name`; the one that is asked where it is empty
-    IMAGE_NODE = "image_node"  # one that holds the image `name`:`version`, if any does
-    EVERY = "every"  # the one that is asked, with what only the others know
-    NODE = "node"  # the member called `node`; the one that is asked where it is empty
-    STORE_NODE = "store_node"  # as NODE; where that is empty, the node of the VM called `name`
+    HERE = "here"  # the receiving node
+    LEADER = "leader"  # the leader, whose decisions are based on the latest state
+    VM_NODE = "vm_node"  # the node of the VM `name`
+    MEMBER = "member"  # the node `name`, or the receiving node if `name` is empty
+    IMAGE_NODE = "image_node"  # a node that stores the image `name`:`version`, if there is any
+    EVERY = "every"  # the receiving node, which also gathers data from the other nodes
+    NODE = "node"  # the node `node`, or the receiving node if `node` is empty
+    STORE_NODE = "store_node"  # the node `node`, or the node of the VM `name` if `node` is empty
 
 
 @dataclass(frozen=True, kw_only=True)
 class Method:
-    """One row. `permission` is a word of blixard.security.policy.
+    """A row of the method table. `permission` is a permission from `blixard.security.policy`.
 
-    `waits`: the call goes on for as long as its caller likes, and ends when the node stops.
+    If `waits` is true, the call can last as long as the caller wants and ends when the node stops.
     """
 
     service: str
@@ -709,5 +709,8 @@ BY_KEY: dict[str, Method] = {method.key: method for method in METHODS}
 
 
 def method(service: str, name: str) -> Method:
-    """The row of a method. :raises KeyError: for a method that does not exist."""
+    """Return the row of a method.
+
+    :raises KeyError: if the method does not exist.
+    """
     return BY_KEY[f"{service}/{name}"]

@@ -1,7 +1,8 @@
-"""A rule's keywords in the part of JSON Schema that generators of clients understand.
+"""Rewrites validation keywords into the subset of JSON Schema that client generators support.
 
-`anyOf` or `not` beside a `type` makes them write a class for a text, or code that does not compile.
-So alternatives of texts become one pattern, and those of numbers one range.
+`anyOf` or `not` next to `type` makes generators emit a class for a string, or code that does not
+compile. String alternatives are therefore merged into one pattern, and numeric alternatives into
+one range.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _SPECIAL = re.compile(r"[\\^$.*+?()\[\]{}|]")
 
 
 def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
-    """The schema of a field's type, narrowed by its rule. It has room for all that the rule has."""
+    """Return a field's schema narrowed by a rule. The result accepts all that the rule accepts."""
     found, words = dict(schema), dict(keywords)
     for inner in ("items", "additionalProperties"):
         if inner in words:
@@ -26,13 +27,13 @@ def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
         words = _of_text(words)
     elif found.get("type") == "integer" and "anyOf" in words:
         words = _of_number(words)
-    elif "not" in words:  # a member of an enum that other fields may have
+    elif "not" in words:  # excludes an enum value that is valid in other fields
         words = _noted(words, f"Not `{words.pop('not')['const']}`.")
     return {**found, **words}
 
 
 def _of_text(words: Json) -> Json:
-    # Generators make an identifier of each member of an enum.
+    # Generators turn each enum value into an identifier, so other strings need a pattern.
     if "enum" in words and not all(map(_WORD.fullmatch, words["enum"])):
         words["pattern"] = f"^(?:{'|'.join(map(_literal, words.pop('enum')))})$"
     if "anyOf" in words or "not" in words:
@@ -41,7 +42,7 @@ def _of_text(words: Json) -> Json:
 
 
 def _pattern(words: Mapping[str, Any]) -> str:
-    """One pattern that begins with ``^``, for what the keywords say of a text but its length."""
+    """Return one pattern, starting with ``^``, for all string keywords except length limits."""
     if "const" in words:
         return f"^{_literal(words['const'])}$"
     if "anyOf" in words:
@@ -54,7 +55,7 @@ def _pattern(words: Mapping[str, Any]) -> str:
 
 
 def _literal(text: str) -> str:
-    """Not re.escape, whose ``\\-`` is an error to JavaScript."""
+    """Escape text for a pattern. re.escape is unsuitable because JavaScript rejects ``\\-``."""
     return _SPECIAL.sub(r"\\\g<0>", text)
 
 
@@ -65,9 +66,11 @@ def _of_number(words: Json) -> Json:
     ]
     if any(None in ends for ends in ranges):
         return words
-    said = ", or ".join(str(low) if low == high else f"{low} to {high}" for low, high in ranges)
+    description = ", or ".join(
+        str(low) if low == high else f"{low} to {high}" for low, high in ranges
+    )
     limits = {"minimum": min(ranges)[0], "maximum": max(high for _, high in ranges)}
-    return _noted({**words, **limits}, f"{said}.")
+    return _noted({**words, **limits}, f"{description}.")
 
 
 def _noted(words: Json, note: str) -> Json:
