@@ -1,7 +1,7 @@
-"""What a change makes of a configuration (thesis, 4.1-4.3).
+"""Computes the configuration that results from a membership change (thesis, 4.1-4.3).
 
-Pure functions from a configuration and its nodes' progress to the new ones; the old ones stay
-as they are, so that a change that does not fit changes nothing.
+The functions are pure. They return a new configuration and new per-node progress without modifying
+the old values, so a rejected change has no effect.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from blixard.consensus.core.tracker import Tracker
 
 
 class Changed(NamedTuple):
-    """A configuration, and the progress of each node in it."""
+    """A configuration and the replication progress of each of its nodes."""
 
     conf_state: ConfState
     progress: dict[int, Progress]
 
 
 def apply_change(tracker: Tracker, change: ConfChange, last_index: int) -> Changed:
-    """The configuration after ``change``. New nodes are probed at ``last_index``.
+    """Return the configuration after ``change``. New nodes are probed at ``last_index``.
 
-    Raises `ConfChangeRefused`.
+    Raises `ConfChangeRefused` if the change is invalid.
     """
     if change.leaves_joint:
         return leave_joint(tracker)
@@ -41,13 +41,13 @@ def apply_change(tracker: Tracker, change: ConfChange, last_index: int) -> Chang
 
 
 def simple(tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int) -> Changed:
-    """A change of at most one voter, and of any number of learners."""
+    """Apply a change of at most one voter and any number of learners, without joint consensus."""
     if tracker.joint:
         raise ConfChangeRefused("can't apply simple config change in joint config")
     draft = _Draft(tracker, last_index)
     before = set(draft.voters)
     draft.change(changes)
-    # Majorities of sets that differ in one voter overlap (thesis, 4.1); no others need to.
+    # Majorities are only guaranteed to overlap if the sets differ by one voter (thesis, 4.1).
     if len(before ^ draft.voters) > 1:
         raise ConfChangeRefused("more than one voter changed without entering joint config")
     return draft.done()
@@ -56,7 +56,7 @@ def simple(tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: in
 def enter_joint(
     tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int, *, auto_leave: bool
 ) -> Changed:
-    """Any change: today's voters become the outgoing half."""
+    """Enter a joint configuration in which the current voters form the outgoing half."""
     if tracker.joint:
         raise ConfChangeRefused("config is already joint")
     draft = _Draft(tracker, last_index)
@@ -69,7 +69,7 @@ def enter_joint(
 
 
 def leave_joint(tracker: Tracker) -> Changed:
-    """The incoming half alone; who is not in it any more is forgotten."""
+    """Leave the joint configuration, removing the nodes that are only in the outgoing half."""
     if not tracker.joint:
         raise ConfChangeRefused("can't leave a non-joint config")
     draft = _Draft(tracker, 0)
@@ -83,7 +83,7 @@ def leave_joint(tracker: Tracker) -> Changed:
 
 
 def restored(tracker: Tracker, conf_state: ConfState, last_index: int) -> Changed:
-    """The configuration that a snapshot, or storage, brings; every node is seen as new."""
+    """Return a configuration from a snapshot or storage, with fresh progress for every node."""
     progress = {
         node: tracker.new_progress(max(last_index, 1), learner=node in conf_state.learners)
         for node in (
@@ -97,7 +97,7 @@ def restored(tracker: Tracker, conf_state: ConfState, last_index: int) -> Change
 
 
 class _Draft:
-    """A configuration on its way to another one."""
+    """A mutable copy of a configuration to which changes are applied."""
 
     def __init__(self, tracker: Tracker, last_index: int) -> None:
         state = tracker.conf_state
@@ -108,7 +108,7 @@ class _Draft:
         self._tracker, self._last_index = tracker, last_index
 
     def change(self, changes: Iterable[ConfChangeSingle]) -> None:
-        """Carry out the parts of a change in order."""
+        """Apply the individual changes in order."""
         for change in changes:
             if change.node == NOBODY:
                 continue
@@ -122,7 +122,7 @@ class _Draft:
             raise ConfChangeRefused("removed all voters")
 
     def done(self) -> Changed:
-        """The configuration made."""
+        """Return the resulting configuration."""
         state = ConfState(
             voters=tuple(sorted(self.voters)),
             learners=tuple(sorted(self.learners)),
@@ -147,7 +147,7 @@ class _Draft:
             return
         self.voters.discard(node)
         if node in self.outgoing:
-            # It still votes in the outgoing half, and nobody is a voter and a learner at once.
+            # The node still votes in the outgoing half and cannot be a learner at the same time.
             self.learners_next.add(node)
         else:
             self.progress[node].learner = True

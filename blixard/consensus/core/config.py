@@ -1,4 +1,4 @@
-"""How a node behaves. All members of a cluster should be given the same."""
+"""Defines the settings of a Raft node. All members should use the same values, except the ID."""
 
 from __future__ import annotations
 
@@ -12,27 +12,28 @@ from blixard.model.errors import invalid
 
 
 class Config(msgspec.Struct, frozen=True, kw_only=True):
-    """The settings of a node; times are in ticks, sizes in bytes.
+    """The settings of a node. Times are in ticks and sizes are in bytes.
 
-    :param id: this node, not 0.
-    :param random: gives a number from 0 to n - 1 for n; spreads the election timeouts.
-    :param election_tick: ticks without a leader before a campaign; up to twice as many, by chance.
-    :param heartbeat_tick: ticks between heartbeats; less than ``election_tick``.
-    :param applied: index up to which the state machine has applied, at start.
-    :param max_size_per_message: limit for the entries of one APP; one entry always fits.
-    :param max_committed_size_per_ready: limit for ``Ready.committed_entries``, likewise: after a
-        start there may be a whole log to apply.
-    :param max_uncommitted_size: limit for the data of what the leader has not committed yet:
-        further proposals are dropped. One proposal is taken where there is nothing else.
-    :param max_inflight_messages: unanswered APP messages with entries to one node.
-    :param max_inflight_bytes: the data in them; one message always fits.
-    :param check_quorum: a leader that hears no quorum for an election timeout steps down, and
-        nobody votes within an election timeout of hearing from a leader.
-    :param pre_vote: ask whether one could win before raising the term (thesis, 9.6).
-    :param step_down_on_removal: a leader that applies its own removal or demotion steps down.
-    :param disable_conf_change_validation: take changes into the log that do not fit what is
-        applied so far. For whoever knows from elsewhere that they will. The same on every node: one
-        that starts without it takes a change that another one follows for committed.
+    :param id: the ID of this node; must not be 0.
+    :param random: given n, returns a number from 0 to n - 1. Randomizes the election timeout.
+    :param election_tick: minimum election timeout. The actual timeout is random, up to twice this.
+    :param heartbeat_tick: heartbeat interval; must be less than ``election_tick``.
+    :param applied: the state machine's applied index at startup.
+    :param max_size_per_message: size limit for the entries in one APP. One entry is always allowed.
+    :param max_committed_size_per_ready: the same kind of limit for ``Ready.committed_entries``. It
+        is needed because the entire log may have to be applied after a restart.
+    :param max_uncommitted_size: size limit for the leader's uncommitted entries, beyond which
+        proposals are dropped. A proposal is always accepted if nothing is uncommitted.
+    :param max_inflight_messages: limit on unacknowledged APP messages with entries, per node.
+    :param max_inflight_bytes: size limit for those messages. One message is always allowed.
+    :param check_quorum: a leader without contact to a quorum for an election timeout steps down,
+        and a node does not vote within an election timeout of its last message from a leader.
+    :param pre_vote: check that an election can be won before increasing the term (thesis, 9.6).
+    :param step_down_on_removal: a leader steps down when it applies its own removal or demotion.
+    :param disable_conf_change_validation: append configuration changes without checking them
+        against the applied state, for callers that validate changes themselves. Must be the same on
+        every node: with validation enabled, a starting node assumes that a change followed by
+        another change is committed.
     """
 
     id: int

@@ -1,4 +1,4 @@
-"""Elections: standing, voting, counting; and handing leadership over (thesis, 3.4, 3.10, 9.6)."""
+"""Implements leader election and leadership transfer (thesis, 3.4, 3.10, 9.6)."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ if TYPE_CHECKING:
 _VOTE, _VOTE_RESP = MessageKind.VOTE, MessageKind.VOTE_RESP
 _PRE_VOTE, _PRE_VOTE_RESP = MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESP
 
-# In the context of a VOTE: the leader itself has asked for this election, so that having heard
-# from it lately is no reason to refuse.
+# Context of a VOTE for an election that the leader requested. Recent contact with that leader is
+# then no reason to reject the vote.
 HANDED_OVER = b"handed over"
 
 
 def stand(raft: Raft, *, handed_over: bool = False) -> None:
-    """Begin an election, where this node may become leader."""
+    """Start an election if this node is eligible to become leader."""
     if raft.role is Role.LEADER or not raft.promotable or raft.log.has_unapplied_conf_change():
-        # With a change committed but not in force, it would count by a configuration of old.
+        # With a committed but unapplied change, votes would be counted in a stale configuration.
         return
     if raft.config.pre_vote and not handed_over:
         _ask_whether_it_could_win(raft)
@@ -44,7 +44,7 @@ def _ask(raft: Raft, kind: MessageKind, answer: MessageKind, term: int, context:
     last_index, last_term = raft.log.last_index(), raft.log.last_term()
     for voter in raft.tracker.voter_ids:
         if voter == raft.id:
-            # The own vote counts once it is durable, like any other.
+            # Like any other vote, the node's own vote counts only once it is durable.
             raft.own_votes.append(Message(answer, voter, voter, term))
         else:
             raft.messages.append(
@@ -53,7 +53,7 @@ def _ask(raft: Raft, kind: MessageKind, answer: MessageKind, term: int, context:
 
 
 def take_vote(raft: Raft, message: Message) -> None:
-    """VOTE_RESP at a candidate, PRE_VOTE_RESP at a pre-candidate."""
+    """Handle a VOTE_RESP on a candidate or a PRE_VOTE_RESP on a pre-candidate."""
     if message.reject_commit > raft.log.committed:
         _learn_commit(raft, message)
     if raft.role is Role.FOLLOWER:
@@ -61,7 +61,7 @@ def take_vote(raft: Raft, message: Message) -> None:
     pre = raft.role is Role.PRE_CANDIDATE
     if message.kind is not (_PRE_VOTE_RESP if pre else _VOTE_RESP):
         return
-    # The first answer counts.
+    # Only the first response from each voter counts.
     raft.tracker.votes.setdefault(message.sender, not message.reject)
     result = raft.tracker.result()
     if result is VoteResult.LOST:
@@ -74,36 +74,36 @@ def take_vote(raft: Raft, message: Message) -> None:
 
 
 def _learn_commit(raft: Raft, message: Message) -> None:
-    """Commit what another node knows to be committed, where it is here as well.
+    """Adopt the commit index from a vote rejection if the local log has that entry.
 
-    Without that, a cluster can be stuck for ever: a leader that has applied its own removal, and
-    has entries that nobody else has, neither leads nor votes for those that do not know of the
-    removal and need its vote.
+    Without this step a cluster can deadlock. A leader that has applied its own removal no longer
+    leads. If it has entries that no other node has, it also rejects all candidates, which still
+    need its vote because they do not know that the removal is committed.
     """
     log = raft.log
     if log.matches(message.reject_commit, message.reject_commit_term):
         log.commit_to(message.reject_commit)
         if log.has_unapplied_conf_change():
-            # This election is counted by a configuration that is over.
+            # This election counts votes in a configuration that has been replaced.
             raft.become_follower(raft.term, NOBODY)
 
 
 def vote(raft: Raft, message: Message) -> None:
-    """VOTE and PRE_VOTE, of this term or, for PRE_VOTE, of one to come.
+    """Handle a VOTE or PRE_VOTE for the current term, or a PRE_VOTE for a future term.
 
-    Also a learner votes: it may be a voter already, and not know it.
+    A learner votes too, because it may have been promoted to voter without knowing it yet.
     """
     pre = message.kind is _PRE_VOTE
     answer = _PRE_VOTE_RESP if pre else _VOTE_RESP
-    free = (
+    can_vote = (
         raft.vote == message.sender
         or (raft.vote == NOBODY and raft.leader == NOBODY)
         or (pre and message.term > raft.term)
     )
-    if not free or not raft.log.up_to_date(message.index, message.log_term):
+    if not can_vote or not raft.log.up_to_date(message.index, message.log_term):
         _refuse(raft, answer, message.sender)
         return
-    # With the term asked for, which for PRE_VOTE is not this node's.
+    # Respond with the requested term, which for a PRE_VOTE is not this node's term.
     raft.answer(answer, message.sender, term=message.term)
     if not pre:
         raft.election_elapsed = 0
@@ -126,27 +126,28 @@ def _refuse(raft: Raft, answer: MessageKind, candidate: int) -> None:
 
 
 def take_timeout_now(raft: Raft, message: Message) -> None:
-    """TIMEOUT_NOW at a follower: the leader hands over."""
+    """Handle a TIMEOUT_NOW on a follower: start an election to take over leadership."""
     stand(raft, handed_over=True)
 
 
 def take_transfer(raft: Raft, message: Message) -> None:
-    """TRANSFER_LEADER at a leader: hand over to ``message.sender``."""
-    heir = message.sender
-    progress = raft.tracker.progress.get(heir)
-    if progress is None or progress.learner or heir in (raft.id, raft.lead_transferee):
+    """Handle a TRANSFER_LEADER on the leader: transfer leadership to ``message.sender``."""
+    transferee = message.sender
+    progress = raft.tracker.progress.get(transferee)
+    if progress is None or progress.learner or transferee in (raft.id, raft.lead_transferee):
         return
-    # It has one election timeout; meanwhile nothing is proposed that it would have to catch up.
+    # The transfer gets one election timeout. Proposals are dropped meanwhile so that the transferee
+    # can catch up.
     raft.election_elapsed = 0
-    raft.lead_transferee = heir
+    raft.lead_transferee = transferee
     if progress.match == raft.log.last_index():
-        sending.send_timeout_now(raft, heir)
+        sending.send_timeout_now(raft, transferee)
     else:
-        sending.send_append(raft, heir, progress)
+        sending.send_append(raft, transferee, progress)
 
 
 def forward_transfer(raft: Raft, message: Message) -> None:
-    """TRANSFER_LEADER at a follower."""
+    """Forward a TRANSFER_LEADER from a follower to the leader."""
     if raft.leader != NOBODY:
         raft.messages.append(
             Message(MessageKind.TRANSFER_LEADER, raft.leader, message.sender, raft.term)
@@ -154,7 +155,7 @@ def forward_transfer(raft: Raft, message: Message) -> None:
 
 
 def check_quorum(raft: Raft) -> None:
-    """At a leader, each election timeout: step down unless a quorum was heard (thesis, 6.2)."""
+    """Step down unless a quorum has responded within the last election timeout (thesis, 6.2)."""
     if not raft.tracker.quorum_active():
         raft.become_follower(raft.term, NOBODY)
     for _, progress in raft.tracker.others:

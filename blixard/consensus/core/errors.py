@@ -1,4 +1,4 @@
-"""What the core refuses, named by what the caller does next."""
+"""Defines the errors of the Raft core. Each error implies a specific reaction by the caller."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from blixard.model.errors import BlixardError, Code
 
 
 class ProposalDropped(BlixardError):
-    """The proposal, or the read, is not in the log and never will be: a retry is safe."""
+    """The proposal or read request was dropped and will never take effect. A retry is safe."""
 
     def __init__(self, message: str, code: Code = Code.UNAVAILABLE) -> None:
         super().__init__(code, message)
 
 
 class UnknownPeer(BlixardError):
-    """An answer from a node that is not in the configuration: drop the message."""
+    """A response came from a node that is not in the configuration. Drop the message."""
 
     def __init__(self, node: int) -> None:
         super().__init__(
@@ -24,16 +24,16 @@ class UnknownPeer(BlixardError):
 
 
 class InvalidMessage(BlixardError):
-    """A message that no correct node sends: drop it, and suspect its sender."""
+    """A message that a correct node never sends. Drop it and treat the sender as faulty."""
 
     def __init__(self, field: str, message: str) -> None:
         super().__init__(Code.INVALID_ARGUMENT, message, field=field)
 
 
 class LogLost(BlixardError):
-    """The cluster counts on entries that this node no longer has: its disk was changed.
+    """This node no longer has entries that it acknowledged: its storage was lost or replaced.
 
-    The node must stop, be removed, and join again under another id.
+    The node must stop, be removed from the cluster, and join again with a new ID.
     """
 
     def __init__(self, commit: int, last_index: int) -> None:
@@ -45,20 +45,23 @@ class LogLost(BlixardError):
 
 
 class ConfChangeRefused(BlixardError):
-    """A change that does not fit the configuration. From `apply_conf_change`: every member
-    refuses it alike, and the configuration stays."""
+    """A change is invalid for the current configuration.
+
+    If `apply_conf_change` raises this error, it does so on every member, and the configuration is
+    unchanged.
+    """
 
     def __init__(self, message: str) -> None:
         super().__init__(Code.FAILED_PRECONDITION, message)
 
 
 class Compacted(Exception):
-    """A `LogStorage` no longer has the entry asked for: a snapshot has taken its place."""
+    """The requested entry is no longer in the `LogStorage` because a snapshot replaced it."""
 
 
 class Unavailable(Exception):
-    """A `LogStorage` does not have the entry asked for yet."""
+    """The requested entry is not yet in the `LogStorage`."""
 
 
 class SnapshotUnavailable(Exception):
-    """A `LogStorage` has no snapshot at hand; the core asks again at the next heartbeat."""
+    """The `LogStorage` has no snapshot available. The core retries at the next heartbeat."""

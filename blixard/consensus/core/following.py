@@ -1,4 +1,4 @@
-"""What a follower does with entries, heartbeats and snapshots of its leader."""
+"""Handles the entries, heartbeats and snapshots that a follower receives from the leader."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ _APP_RESP = MessageKind.APP_RESP
 
 
 def take_append(raft: Raft, message: Message) -> None:
-    """APP at a follower. Raises `LogLost`."""
+    """Handle an APP on a follower. Raises `LogLost`."""
     raft.election_elapsed = 0
     raft.leader = message.sender
     log = raft.log
     if message.index < log.committed:
-        # Old: what is committed agrees with every leader.
+        # A stale message. Committed entries match the log of every leader.
         raft.answer(_APP_RESP, message.sender, log.committed)
     elif log.try_append(message.index, message.log_term, message.entries):
         last = message.index + len(message.entries)
-        # What this node has beyond the message may differ from what is committed there.
+        # Local entries beyond this message may differ from the leader's committed entries.
         log.commit_to(min(message.commit, last))
         raft.answer(_APP_RESP, message.sender, last)
     else:
@@ -47,7 +47,7 @@ def _refuse(raft: Raft, message: Message) -> None:
 
 
 def take_heartbeat(raft: Raft, message: Message) -> None:
-    """HEARTBEAT at a follower. Raises `LogLost`."""
+    """Handle a HEARTBEAT on a follower. Raises `LogLost`."""
     raft.election_elapsed = 0
     raft.leader = message.sender
     raft.log.commit_to(message.commit)
@@ -63,7 +63,7 @@ def take_heartbeat(raft: Raft, message: Message) -> None:
 
 
 def take_snapshot(raft: Raft, message: Message) -> None:
-    """SNAP at a follower."""
+    """Handle a SNAP on a follower."""
     raft.election_elapsed = 0
     raft.leader = message.sender
     snapshot = message.snapshot
@@ -75,9 +75,9 @@ def take_snapshot(raft: Raft, message: Message) -> None:
 
 
 def _restore(raft: Raft, snapshot: Snapshot) -> bool:
-    """Replace the log by the snapshot, unless the log is at least as good.
+    """Replace the log with the snapshot and return True, unless the log already covers it.
 
-    The snapshot may be older than the change that added this node, whose entry then follows.
+    The snapshot may predate the change that added this node. That entry then arrives afterwards.
     """
     meta = snapshot.meta
     if meta.index <= raft.log.committed or raft.role is not Role.FOLLOWER:
@@ -91,7 +91,7 @@ def _restore(raft: Raft, snapshot: Snapshot) -> bool:
 
 
 def follow(raft: Raft, message: Message) -> None:
-    """APP, HEARTBEAT or SNAP at a candidate: the election in this term is over."""
+    """Handle an APP, HEARTBEAT or SNAP on a candidate: another node has won this term."""
     raft.become_follower(message.term, message.sender)
     _AS_FOLLOWER[message.kind](raft, message)
 

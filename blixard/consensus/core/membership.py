@@ -1,7 +1,7 @@
-"""Changes of the configuration, proposed and applied (thesis, chapter 4).
+"""Applies configuration changes and leaves joint configurations (thesis, chapter 4).
 
-A configuration is in force from where its entry is applied, not from where it is appended. A
-leader proposes a change only once it has applied the one before, and all that it inherited.
+A configuration takes effect when its entry is applied, not when it is appended. A leader proposes a
+change only after applying the previous change and all entries from earlier terms.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def apply_change(raft: Raft, change: ConfChange) -> ConfState:
-    """Put a committed change into force. Raises `ConfChangeRefused`."""
+    """Apply a committed configuration change. Raises `ConfChangeRefused`."""
     changed = confchange.apply_change(raft.tracker, change, raft.log.last_index())
     raft.tracker.install(*changed)
     if raft.role is Role.LEADER:
@@ -34,26 +34,26 @@ def apply_change(raft: Raft, change: ConfChange) -> ConfState:
 def _go_on_leading(raft: Raft) -> None:
     own = raft.tracker.own
     if own is None or own.learner:
-        # Until then it manages a cluster that it is not part of (thesis, 4.2.2).
+        # Until it steps down, the leader manages a cluster that excludes it (thesis, 4.2.2).
         if raft.config.step_down_on_removal:
             raft.become_follower(raft.term, NOBODY)
         return
     if raft.maybe_commit():
-        # A smaller quorum may have what the larger one had not.
+        # A smaller quorum can commit entries that the larger quorum could not.
         sending.broadcast_append(raft)
     else:
         sending.broadcast_entries(raft)
-    # ... and may have answered what the larger one had not.
+    # The new quorum may also have confirmed pending reads already.
     reading.release_agreed(raft)
     if raft.lead_transferee not in raft.tracker.voter_ids:
         raft.lead_transferee = NOBODY
 
 
 def leave_joint_when_due(raft: Raft) -> None:
-    """Propose to leave a joint configuration that shall be left automatically.
+    """Propose leaving the joint configuration if it is marked ``auto_leave``.
 
-    Called whenever something was applied, and when handing leadership over is given up, which is
-    what it can fail for.
+    Called after entries are applied. Also called when a leadership transfer is aborted, because the
+    proposal is dropped during a transfer.
     """
     if (
         raft.tracker.conf_state.auto_leave

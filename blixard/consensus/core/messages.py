@@ -1,8 +1,8 @@
-"""The frozen values that the core takes and gives: entries, messages, configuration changes.
+"""Defines the core's immutable input and output: entries, messages and configuration changes.
 
-All are msgspec Structs written as arrays, so that ``msgspec.msgpack`` is their compact wire
-form. New fields go to the end and have defaults: then old and new nodes read each other.
-A node id is a non-zero unsigned 64-bit integer; 0 means nobody.
+All are array-like msgspec Structs, so ``msgspec.msgpack`` encodes them compactly. New fields must
+be added at the end and have defaults, so that old and new nodes stay compatible. A node ID is a
+non-zero unsigned 64-bit integer; 0 means no node.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ NOBODY = 0
 
 
 class EntryKind(IntEnum):
-    """What an entry's data is."""
+    """The type of an entry's data."""
 
-    NORMAL = 0  # a command of the state machine; empty data: nothing to do
-    CONF_CHANGE = 1  # a `ConfChange` of one node, carried out without a joint configuration
+    NORMAL = 0  # a state machine command; a no-op if the data is empty
+    CONF_CHANGE = 1  # a `ConfChange` of one node, applied without a joint configuration
     CONF_CHANGE_V2 = 2  # any `ConfChange`; empty data leaves the joint configuration
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One place in the log; (term, index) names it for ever."""
+    """A log entry, uniquely and permanently identified by (term, index)."""
 
     term: int
     index: int
@@ -34,7 +34,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a node must find again after a crash. The commit index alone may be stale."""
+    """The state that must survive a crash. Only the commit index may be stale afterwards."""
 
     term: int = 0
     vote: int = NOBODY
@@ -42,7 +42,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Role(IntEnum):
-    """What a node is in its term."""
+    """The role of a node in the current term."""
 
     FOLLOWER = 0
     CANDIDATE = 1
@@ -51,18 +51,18 @@ class Role(IntEnum):
 
 
 class SoftState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a node knows for now: who leads, and what it is itself."""
+    """The volatile state of a node: the known leader and the node's own role."""
 
     leader: int = NOBODY
     role: Role = Role.FOLLOWER
 
 
 class ConfState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A configuration; every tuple is sorted.
+    """A Raft configuration. Every tuple is sorted.
 
-    ``voters_outgoing`` is not empty in a joint configuration: then both halves have to agree.
-    ``learners_next`` vote in the outgoing half and become learners when it is left.
-    ``auto_leave``: the leader leaves the joint configuration by itself.
+    ``voters_outgoing`` is non-empty in a joint configuration, which needs a majority of each half.
+    ``learners_next`` vote in the outgoing half and become learners when that half is dropped. If
+    ``auto_leave`` is set, the leader leaves the joint configuration automatically.
     """
 
     voters: tuple[int, ...] = ()
@@ -81,15 +81,18 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The state machine after the entry ``meta.index``. The core never looks into ``data``:
-    where the state is large it may be a reference that the driver resolves."""
+    """The state machine's state after the entry ``meta.index``.
+
+    ``data`` is opaque to the core. For a large state it can be a reference that the driver
+    resolves.
+    """
 
     meta: SnapshotMeta = SnapshotMeta()
     data: bytes = b""
 
 
 class MessageKind(IntEnum):
-    """What a message is. The local ones never travel between nodes."""
+    """The type of a message. Local messages are never sent between nodes."""
 
     PROP = 0  # propose entries; forwarded to the leader
     APP = 1  # append entries
@@ -99,27 +102,29 @@ class MessageKind(IntEnum):
     PRE_VOTE = 5
     PRE_VOTE_RESP = 6
     SNAP = 7  # install a snapshot
-    SNAP_STATUS = 8  # local: the sender reports how sending a snapshot ended
+    SNAP_STATUS = 8  # local: reports the outcome of a snapshot transfer
     HEARTBEAT = 9
     HEARTBEAT_RESP = 10
-    UNREACHABLE = 11  # local: messages to a node get lost
-    TRANSFER_LEADER = 12  # ``sender`` is who shall lead; forwarded to the leader
-    TIMEOUT_NOW = 13  # campaign at once: leadership is handed over
-    READ_INDEX = 14  # ask for an index to read at; forwarded to the leader
+    UNREACHABLE = 11  # local: messages to a node are being lost
+    TRANSFER_LEADER = 12  # ``sender`` is the intended new leader; forwarded to the leader
+    TIMEOUT_NOW = 13  # start an election immediately to complete a leadership transfer
+    READ_INDEX = 14  # request a read index; forwarded to the leader
     READ_INDEX_RESP = 15
 
 
 class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What nodes say to each other. Messages may be lost, doubled, delayed and reordered.
+    """A message between nodes. Messages may be lost, duplicated, delayed and reordered.
 
-    ``index`` and ``log_term`` name the entry before ``entries`` in APP, the candidate's last
-    entry in VOTE and PRE_VOTE, the last entry that matches in APP_RESP, or the one refused when
-    ``reject``; then ``reject_hint`` and ``log_term`` say where the logs may still agree. Who
-    refuses a vote tells its commit index and the term of that entry in ``reject_commit`` and
-    ``reject_commit_term``.
-    ``context`` belongs to whoever set it and comes back unchanged in the answer. Messages to
-    several nodes share one ``entries`` tuple where they carry the same entries, so that a
-    transport can encode it once.
+    The meaning of ``index`` and ``log_term`` depends on the kind:
+
+    - APP: the entry that precedes ``entries``.
+    - VOTE and PRE_VOTE: the candidate's last entry.
+    - APP_RESP: ``index`` is the last matching entry, or the rejected entry if ``reject`` is set. In
+      a rejection, ``reject_hint`` and ``log_term`` indicate where the logs may still match.
+
+    A vote rejection carries the voter's commit index in ``reject_commit`` and that entry's term in
+    ``reject_commit_term``. ``context`` is set by the sender and returned unchanged in the response.
+    Messages with the same entries share one ``entries`` tuple, so a transport can encode it once.
     """
 
     kind: MessageKind
@@ -139,23 +144,23 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReadState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A read asked for with ``context`` is linearizable once ``index`` is applied."""
+    """The read requested with ``context`` is linearizable once ``index`` is applied."""
 
     index: int
     context: bytes
 
 
 class ConfChangeOp(IntEnum):
-    """What happens to a node."""
+    """The operation that a configuration change performs on a node."""
 
     ADD_VOTER = 0  # or promote a learner
     REMOVE = 1
-    UPDATE = 2  # nothing in the core: a way to replicate ``ConfChange.context``
+    UPDATE = 2  # a no-op in the core, used to replicate ``ConfChange.context``
     ADD_LEARNER = 3  # or demote a voter
 
 
 class ConfChangeSingle(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One node's part of a change."""
+    """The part of a configuration change that concerns one node."""
 
     op: ConfChangeOp
     node: int
@@ -164,15 +169,15 @@ class ConfChangeSingle(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class ConfChangeTransition(IntEnum):
     """Whether a change passes through a joint configuration."""
 
-    AUTO = 0  # only where more than one voter may change; then left automatically
+    AUTO = 0  # only if more than one voter may change; left automatically
     JOINT_IMPLICIT = 1  # always; left automatically
     JOINT_EXPLICIT = 2  # always; left by proposing ``ConfChange()``
 
 
 class ConfChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A change of the configuration; the empty one leaves a joint configuration.
+    """A configuration change. The empty change leaves a joint configuration.
 
-    ``context`` is for the driver, for instance the addresses of the nodes added.
+    ``context`` is opaque data for the driver, such as the addresses of the added nodes.
     """
 
     transition: ConfChangeTransition = ConfChangeTransition.AUTO
@@ -186,12 +191,12 @@ class ConfChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def enters_joint(self) -> bool:
-        """Whether this passes through a joint configuration."""
+        """Whether this change enters a joint configuration."""
         return self.transition is not ConfChangeTransition.AUTO or len(self.changes) > 1
 
     @property
     def auto_leave(self) -> bool:
-        """Whether the joint configuration, if any, is left without being asked."""
+        """Whether the joint configuration, if any, is left automatically."""
         return self.transition is not ConfChangeTransition.JOINT_EXPLICIT
 
 
@@ -201,12 +206,12 @@ _decoder = msgspec.msgpack.Decoder(ConfChange)
 
 
 def encode_conf_change(change: ConfChange) -> bytes:
-    """The data of the entry that carries ``change``; empty for ``ConfChange()``."""
+    """Encode ``change`` as entry data. ``ConfChange()`` is encoded as empty data."""
     return b"" if change == _LEAVE_JOINT else _encoder.encode(change)
 
 
 def decode_conf_change(data: bytes) -> ConfChange:
-    """The change that an entry carries. Raises INVALID_ARGUMENT for data that is none."""
+    """Decode a change from entry data. Raises INVALID_ARGUMENT if the data is malformed."""
     if not data:
         return _LEAVE_JOINT
     try:

@@ -1,4 +1,4 @@
-"""The core's face: everything that a driver calls."""
+"""Provides `RawNode`, the interface through which a driver uses the Raft core."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _IS_ANSWER = tuple(
 
 
 class RawNode:
-    """One member of a cluster. Not safe for threads; no call blocks but where `LogStorage` does."""
+    """One Raft member. Not thread-safe. Calls block only if the `LogStorage` blocks."""
 
     __slots__ = (
         "_handed_out",
@@ -63,27 +63,26 @@ class RawNode:
     )
 
     def __init__(self, config: Config, storage: LogStorage) -> None:
-        """Continue from ``storage``; a follower at first.
+        """Restore the node from ``storage``. The node starts as a follower.
 
-        Raises INVALID_ARGUMENT for a config that contradicts itself, INTERNAL for storage that
-        does.
+        Raises INVALID_ARGUMENT if the config is inconsistent and INTERNAL if the storage is.
         """
         self._raft = Raft(config, storage)
-        # What the last Ready told, to tell changes by.
+        # The values in the last Ready, kept to detect changes.
         self._leader, self._role = self._raft.leader, self._raft.role
         self._hard_state = self._raft.hard_state
         self._handed_out: Ready | None = None
         self._own_votes: list[Message] = []
         self._max_applied_size = config.max_committed_size_per_ready
-        # (term, index): what this node has as the leader once the Ready handed out is stored.
+        # (term, index) that the leader acknowledges to itself once the current Ready is stored.
         self._own_append = (0, 0)
 
     def tick(self) -> None:
-        """One tick of the logical clock has passed."""
+        """Advance the logical clock by one tick."""
         stepping.tick(self._raft)
 
     def campaign(self) -> None:
-        """Try to become leader now. Nothing happens in a node that leads or may not."""
+        """Start an election now. Does nothing if the node is the leader or is not eligible."""
         election.stand(self._raft)
 
     def propose(self, data: bytes) -> int:
@@ -91,15 +90,19 @@ class RawNode:
         return self.propose_many((data,))
 
     def propose_many(self, data: Sequence[bytes]) -> int:
-        """Propose commands, which the log holds side by side: all of them or none.
+        """Propose commands as consecutive entries. Either all are appended or none.
 
-        Returns the index of the first one at a leader, 0 where they are forwarded to the leader.
-        At that index the entry is this proposal only if its term is today's: after a change of
-        leader another may be there, and this one never will be. Forwarded ones can get lost.
-        The caller sees to it that no command is larger than its log and its transport can take,
-        also of those that other nodes forward.
-        Raises `ProposalDropped` (no leader, leadership being transferred, this leader not in the
-        configuration; RESOURCE_EXHAUSTED over ``max_uncommitted_size``).
+        On the leader, returns the index of the first entry. Elsewhere, forwards the commands to the
+        leader and returns 0; forwarded commands can be lost. The entry at the returned index is
+        this proposal only if it has the current term. If a leader change puts another entry there,
+        the proposal is lost permanently.
+
+        The caller must ensure that every command, including those forwarded by other nodes, fits
+        the size limits of its log and transport.
+
+        Raises `ProposalDropped` if there is no leader, leadership is being transferred, or this
+        leader is not in the configuration, and with the code RESOURCE_EXHAUSTED if
+        ``max_uncommitted_size`` would be exceeded.
         """
         if not data:
             raise InvalidMessage("data", "a proposal proposes something")
@@ -112,11 +115,12 @@ class RawNode:
     def propose_conf_change(
         self, change: ConfChange, kind: EntryKind = EntryKind.CONF_CHANGE_V2
     ) -> int:
-        """Propose a change of the configuration; returns as `propose_many` does.
+        """Propose a configuration change. Returns the same value as `propose_many`.
 
-        One that does not fit (an earlier change is not applied here yet, or entries of earlier
-        terms are not; not leaving a joint configuration, or leaving none) is replaced by an empty
-        NORMAL entry at the index returned. ``kind`` CONF_CHANGE is for one node at a time.
+        An inadmissible change is replaced by an empty NORMAL entry at the returned index. A change
+        is inadmissible if an earlier change or entries of earlier terms are not yet applied, if it
+        does not leave the current joint configuration, or if it leaves a joint configuration that
+        does not exist. The ``kind`` CONF_CHANGE allows only a single node.
         """
         data = encode_conf_change(change)
         if self._raft.role is _LEADER:
@@ -125,18 +129,18 @@ class RawNode:
         return 0
 
     def apply_conf_change(self, change: ConfChange) -> ConfState:
-        """Carry out a change whose entry is committed, and return the new configuration.
+        """Apply a committed configuration change and return the new configuration.
 
-        To be called for each one in `Ready.committed_entries`, before `advance`. Raises
-        `ConfChangeRefused`, and leaves the configuration, where the change does not fit.
+        Must be called for each change in `Ready.committed_entries`, before `advance`. If the change
+        is invalid, raises `ConfChangeRefused` and leaves the configuration unchanged.
         """
         return membership.apply_change(self._raft, change)
 
     def step(self, message: Message) -> None:
-        """Take a message from another node.
+        """Handle a message from another node.
 
-        Raises `UnknownPeer`, `InvalidMessage`, `ProposalDropped` (a forwarded proposal: the
-        sender's driver hears nothing) or `LogLost`.
+        Raises `UnknownPeer`, `InvalidMessage`, `LogLost`, or `ProposalDropped` for a forwarded
+        proposal, whose sender is not notified.
         """
         if not _IS_ANSWER[message.kind] or not message.term:
             stepping.check(message)
@@ -149,50 +153,50 @@ class RawNode:
             stepping.step(raft, message)
 
     def read_index(self, context: bytes) -> None:
-        """Ask for an index to read at; it comes as a `ReadState` with this context.
+        """Request a read index, which arrives as a `ReadState` with the same context.
 
-        It may never come (the leader changed, a message got lost): repeat after a while. The
-        context must be unique to this node for as long as it waits. Raises `ProposalDropped`
-        without a leader.
+        The response is lost if the leader changes or a message is dropped, so retry after a while.
+        The context must be unique among this node's pending requests. Raises `ProposalDropped` if
+        there is no leader.
         """
         stepping.step(self._raft, Message(_Kind.READ_INDEX, context=context))
 
     def transfer_leader(self, to: int) -> None:
-        """Hand leadership over to a voter; given up after an election timeout."""
+        """Transfer leadership to a voter. The attempt is aborted after an election timeout."""
         stepping.step(self._raft, Message(_Kind.TRANSFER_LEADER, sender=to))
 
     def report_unreachable(self, node: int) -> None:
-        """Messages to ``node`` get lost: send carefully until it answers."""
+        """Report lost messages to ``node``. The leader only probes the node until it responds."""
         stepping.step(self._raft, Message(_Kind.UNREACHABLE, sender=node))
 
     def report_snapshot(self, node: int, ok: bool) -> None:
-        """How sending the last SNAP to ``node`` ended. Must be called for every SNAP."""
+        """Report the outcome of the last SNAP sent to ``node``. Must be called for every SNAP."""
         stepping.step(self._raft, Message(_Kind.SNAP_STATUS, sender=node, reject=not ok))
 
     def has_ready(self) -> bool:
-        """Whether `ready` would give anything."""
-        raft, told = self._raft, self._hard_state
+        """Return whether `ready` would return any work."""
+        raft, reported = self._raft, self._hard_state
         log = raft.log
         if self._handed_out is not None:
             return False
-        # Asked after every message and every tick: hence in one expression, without calls.
+        # Called after every message and tick, so this is one expression without function calls.
         return bool(
             raft.messages
             or raft.answers
             or log.unstable
             or log.committed > log.applied
-            or log.committed != told.commit
-            or raft.term != told.term
+            or log.committed != reported.commit
+            or raft.term != reported.term
             or raft.read_states
             or raft.own_votes
-            or raft.vote != told.vote
+            or raft.vote != reported.vote
             or raft.role is not self._role
             or raft.leader != self._leader
             or log.pending_snapshot is not None
         )
 
     def ready(self) -> Ready:
-        """The work that has come up; `advance` has to follow before the next."""
+        """Return the accumulated work. `advance` must be called before the next `ready`."""
         assert self._handed_out is None, "advance has to follow ready"
         raft = self._raft
         log = raft.log
@@ -201,9 +205,9 @@ class RawNode:
         if raft.leader != self._leader or raft.role is not self._role:
             self._leader, self._role = raft.leader, raft.role
             soft_state = SoftState(raft.leader, raft.role)
-        told = self._hard_state
-        elected = raft.term != told.term or raft.vote != told.vote
-        if elected or log.committed != told.commit:
+        reported = self._hard_state
+        elected = raft.term != reported.term or raft.vote != reported.vote
+        if elected or log.committed != reported.commit:
             self._hard_state = hard_state = raft.hard_state
             must_sync |= elected
         read_states: tuple[ReadState, ...] = ()
@@ -228,26 +232,29 @@ class RawNode:
         return ready
 
     def early_messages(self) -> list[Message]:
-        """Messages that have come up since `ready` and say nothing about this node's disk.
+        """Return the messages queued since `ready` that do not depend on this node's disk.
 
-        They need not wait for `advance`, so that a slow disk, or much to apply, costs no leader.
+        Sending them before `advance` keeps a slow disk or a long apply from causing an election.
         """
         raft = self._raft
-        early = [one for one in raft.messages if LEAVES_BEFORE_SYNC[one.kind]]
+        early = [message for message in raft.messages if LEAVES_BEFORE_SYNC[message.kind]]
         if early:
-            raft.messages = [one for one in raft.messages if not LEAVES_BEFORE_SYNC[one.kind]]
+            raft.messages = [
+                message for message in raft.messages if not LEAVES_BEFORE_SYNC[message.kind]
+            ]
         return early
 
     def early_reads(self) -> list[ReadState]:
-        """Reads that may pass and need not wait for `advance` either."""
+        """Return the reads confirmed since `ready`, which need not wait for `advance`."""
         reads, self._raft.read_states = self._raft.read_states, []
         return reads
 
     def early_entries(self) -> tuple[Entry, ...]:
-        """Commands committed since `ready` that are durable here: they may be applied before
-        `advance`, once those of the Ready are. `applied_early` has to follow.
+        """Return the commands committed since `ready` that are already durable on this node.
 
-        None after a change of the configuration, which a Ready has to bring.
+        They may be applied before `advance`, after the Ready's own committed entries. The caller
+        must then call `applied_early`. The result stops before the first configuration change,
+        which must be delivered in a Ready.
         """
         handed_out, log = self._handed_out, self._raft.log
         assert handed_out is not None, "what is not early is in the next Ready"
@@ -263,15 +270,15 @@ class RawNode:
         return entries
 
     def applied_early(self, entries: Sequence[Entry]) -> None:
-        """The state machine has applied what `early_entries` gave."""
+        """Record that the state machine has applied the result of `early_entries`."""
         self._raft.log.applied_to(entries[-1].index)
         proposing.release(self._raft, entries)
 
     def withdraw(self, ready: Ready) -> Ready | None:
-        """Take back the entries of ``ready``, which cannot be stored; what is left of it to do.
+        """Withdraw the entries of a Ready that cannot be stored, and return the remaining work.
 
-        None where others may have them, or where a new leader's first entry is among them: then
-        they have to be stored, whenever that is possible.
+        Returns None if other nodes may have the entries or if they include a new leader's first
+        entry. The caller must then store them as soon as that is possible.
         """
         assert self._handed_out is ready, "not the Ready that was handed out"
         if not proposing.withdraw(self._raft):
@@ -280,7 +287,7 @@ class RawNode:
         return self._handed_out
 
     def advance(self, ready: Ready) -> None:
-        """The work of ``ready`` is done: stored, synced where it says so, sent and applied."""
+        """Record that ``ready`` has been stored, synced if required, sent and applied."""
         assert self._handed_out is ready, "not the Ready that was handed out"
         self._handed_out = None
         raft = self._raft
@@ -315,28 +322,30 @@ class RawNode:
 
     @property
     def role(self) -> Role:
-        """What this node is in its term."""
+        """The role of this node in the current term."""
         return self._raft.role
 
     @property
     def leader(self) -> int:
-        """Who leads, as far as this node knows; 0 for nobody."""
+        """The ID of the leader known to this node, or 0 if there is none."""
         return self._raft.leader
 
     @property
     def silent_ticks(self) -> int:
-        """How long the leader has said nothing, in a node that does not lead. Who cannot stand for
-        election goes on believing in it."""
+        """Ticks since the last message from the leader. Meaningful only on a non-leader.
+
+        A node that cannot campaign keeps its last known leader however long that leader is silent.
+        """
         return self._raft.election_elapsed
 
     def status(self) -> Status:
-        """Everything that there is to know, for people."""
+        """Return the full status, including each node's progress if this node is the leader."""
         return status_of(self._raft)
 
     def conf_state(self) -> ConfState:
-        """Who the members are."""
+        """Return the current configuration."""
         return self._raft.tracker.conf_state
 
     def basic_status(self) -> BasicStatus:
-        """What changes often."""
+        """Return the frequently changing part of the status."""
         return basic_status_of(self._raft)

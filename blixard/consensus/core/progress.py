@@ -1,4 +1,4 @@
-"""What a leader knows of one node's log, and how much it may send to it (thesis, 3.5, 10.2)."""
+"""Tracks each node's replication progress and flow control on the leader (thesis, 3.5, 10.2)."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from enum import IntEnum
 class ProgressState(IntEnum):
     """How a leader sends entries to a node."""
 
-    PROBE = 0  # one message a heartbeat, until it is known where the logs agree
-    REPLICATE = 1  # ahead of the answers, as far as the limits allow
-    SNAPSHOT = 2  # nothing, until the snapshot has arrived
+    PROBE = 0  # one message per heartbeat, until the point where the logs match is known
+    REPLICATE = 1  # pipelined without waiting for responses, up to the in-flight limits
+    SNAPSHOT = 2  # no entries until the snapshot has arrived
 
 
 _PROBE, _REPLICATE, _SNAPSHOT = ProgressState
 
 
 class Inflights:
-    """The last indexes of the APP messages that are on their way, and their sizes."""
+    """The last index and the size of each unacknowledged APP message."""
 
     __slots__ = ("_bytes", "_max_bytes", "_max_messages", "_sent")
 
@@ -32,39 +32,39 @@ class Inflights:
 
     @property
     def full(self) -> bool:
-        """Whether an answer has to come first."""
+        """Whether the limit is reached, so that an acknowledgement must arrive first."""
         return len(self._sent) >= self._max_messages or self._bytes >= self._max_bytes
 
     def add(self, index: int, size: int) -> None:
-        """A message up to ``index`` was sent; indexes never fall."""
+        """Record a sent message that ends at ``index``. Indexes must not decrease."""
         self._sent.append((index, size))
         self._bytes += size
 
     def free_to(self, index: int) -> None:
-        """Everything up to ``index`` has arrived."""
+        """Release the messages acknowledged up to ``index``."""
         sent = self._sent
         while sent and sent[0][0] <= index:
             self._bytes -= sent.popleft()[1]
 
     def clear(self) -> None:
-        """Count nothing as under way."""
+        """Forget all in-flight messages."""
         self._sent.clear()
         self._bytes = 0
 
     def copy(self) -> Inflights:
-        """An independent copy."""
+        """Return an independent copy."""
         copied = Inflights(self._max_messages, self._max_bytes)
         copied._sent, copied._bytes = self._sent.copy(), self._bytes
         return copied
 
 
 class Progress:
-    """One node, seen by the leader.
+    """The leader's view of one node.
 
-    Up to ``match`` the logs are known to agree; ``next`` is the next index to send. ``next`` is
-    greater than ``match`` always. ``sent_commit`` is the highest commit index that was sent.
-    ``recent_active``: it was heard since the leader last looked for a quorum; ``active_before``: in
-    the election timeout before that.
+    The logs are known to match up to ``match``. ``next`` is the next index to send and is always
+    greater than ``match``. ``sent_commit`` is the highest commit index sent. ``recent_active``
+    means that the node has responded since the leader's last quorum check, and ``active_before``
+    that it responded in the election timeout before that check.
     """
 
     __slots__ = (
@@ -83,7 +83,7 @@ class Progress:
     def __init__(self, next_index: int, inflights: Inflights, *, learner: bool = False) -> None:
         self.inflights = inflights
         self.learner = learner
-        # A node that is new has had no chance to be heard yet: it counts as heard.
+        # A new node has had no chance to respond yet, so it counts as active.
         self.recent_active = True
         self.active_before = False
         self.match = 0
@@ -94,7 +94,7 @@ class Progress:
         self.pending_snapshot = 0
 
     def copy(self) -> Progress:
-        """An independent copy."""
+        """Return an independent copy."""
         copied = Progress(self.next, self.inflights.copy(), learner=self.learner)
         for name in self.__slots__:
             if name != "inflights":
@@ -102,7 +102,7 @@ class Progress:
         return copied
 
     def reset(self, match: int, next_index: int) -> None:
-        """Forget everything, as a new leader does."""
+        """Reset the progress to its state at the start of a term."""
         self._enter(_PROBE)
         self.match, self.next, self.sent_commit = match, next_index, 0
         self.recent_active = self.active_before = False
@@ -113,18 +113,18 @@ class Progress:
         return self.flow_paused or self.state is _SNAPSHOT
 
     def become_probe(self) -> None:
-        """Find out where the logs agree, from what is known on."""
+        """Switch to probing, starting after the last entry that the node is known to have."""
         after_snapshot = self.pending_snapshot if self.state is _SNAPSHOT else 0
         self._enter(_PROBE)
         self._regress(max(self.match, after_snapshot) + 1)
 
     def become_replicate(self) -> None:
-        """The logs agree at ``match``: send what follows without waiting."""
+        """Switch to pipelined replication of the entries after ``match``."""
         self._enter(_REPLICATE)
         self.next = self.match + 1
 
     def become_snapshot(self, index: int) -> None:
-        """A snapshot up to ``index`` is on its way."""
+        """Record that a snapshot up to ``index`` is being sent."""
         self._enter(_SNAPSHOT)
         self.pending_snapshot = index
         self.next = index + 1
@@ -138,22 +138,22 @@ class Progress:
 
     def _regress(self, next_index: int) -> None:
         self.next = next_index
-        # What was sent from there on may be lost, the commit index it carried too.
+        # Messages from that index on may be lost, and with them the commit index they carried.
         self.sent_commit = min(self.sent_commit, next_index - 1)
 
     def sent(self, count: int, size: int) -> None:
-        """An APP with ``count`` entries of ``size`` bytes was sent."""
+        """Record that an APP with ``count`` entries totalling ``size`` bytes was sent."""
         if self.state is _REPLICATE:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, size)
-            # At the limit a message is a probe: the next one waits for an answer or a heartbeat.
+            # At the in-flight limit, pause until a response or a heartbeat, as when probing.
             self.flow_paused = self.inflights.full
         elif count:
             self.flow_paused = True
 
     def update(self, index: int) -> bool:
-        """The node's log agrees up to ``index``. False when that was known."""
+        """Record that the logs match up to ``index``. Return False if that was already known."""
         if index <= self.match:
             return False
         self.match = index
@@ -162,16 +162,16 @@ class Progress:
         return True
 
     def decrease_to(self, rejected: int, hint: int) -> bool:
-        """The node has refused entries after ``rejected``; the logs may agree at ``hint``.
+        """Handle a rejection of the entries after ``rejected``; the logs may match at ``hint``.
 
-        False where the answer is stale: it belongs to a message that other answers have overtaken.
+        Returns False if the rejection is stale because later responses have superseded it.
         """
         if self.state is _REPLICATE:
             if rejected <= self.match:
                 return False
             self._regress(self.match + 1)
             return True
-        # In probe there is one message under way; an answer to any other one is old.
+        # While probing only one message is in flight, so a response to any other is stale.
         if self.next - 1 != rejected:
             return False
         self._regress(max(min(rejected, hint + 1), self.match + 1))

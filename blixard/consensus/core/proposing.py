@@ -1,4 +1,4 @@
-"""Proposals: into the leader's log, or on their way to it."""
+"""Appends proposals to the leader's log, or forwards them to the leader."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ _NORMAL = EntryKind.NORMAL
 
 
 def take_proposal(raft: Raft, message: Message) -> None:
-    """PROP at a leader. Raises `ProposalDropped`, or INVALID_ARGUMENT for a broken change."""
+    """Handle a PROP on the leader.
+
+    Raises `ProposalDropped`, or INVALID_ARGUMENT for a malformed configuration change.
+    """
     offered = [(entry.kind, entry.data) for entry in message.entries]
     if all(kind is _NORMAL for kind, _ in offered):
         propose(raft, [data for _, data in offered])
@@ -34,7 +37,7 @@ def take_proposal(raft: Raft, message: Message) -> None:
 
 
 def propose(raft: Raft, commands: Sequence[bytes]) -> int:
-    """Append commands at a leader, and send them out once; the index of the first."""
+    """Append commands on the leader, broadcast them together and return the first index."""
     _check_may_propose(raft)
     _reserve(raft, sum(map(len, commands)))
     first, term = raft.log.last_index() + 1, raft.term
@@ -46,7 +49,7 @@ def propose(raft: Raft, commands: Sequence[bytes]) -> int:
 
 
 def propose_kinds(raft: Raft, offered: Sequence[tuple[EntryKind, bytes]]) -> int:
-    """`propose`, with changes of the configuration among the commands."""
+    """Append entries like `propose`, but allow configuration changes among them."""
     _check_may_propose(raft)
     first, term = raft.log.last_index() + 1, raft.term
     pending = raft.pending_conf_index
@@ -67,9 +70,9 @@ def propose_kinds(raft: Raft, offered: Sequence[tuple[EntryKind, bytes]]) -> int
 
 
 def why_not(raft: Raft, pending_index: int, kind: EntryKind, data: bytes) -> str:
-    """Why a change may not be proposed now; empty where it may.
+    """Return the reason why a change cannot be proposed now, or '' if it can.
 
-    Raises INVALID_ARGUMENT for data that is no change.
+    Raises INVALID_ARGUMENT if the data is not a valid change.
     """
     change = decode_conf_change(data)
     if kind is EntryKind.CONF_CHANGE and len(change.changes) != 1:
@@ -93,8 +96,8 @@ def _check_may_propose(raft: Raft) -> None:
 
 
 def _reserve(raft: Raft, size: int) -> None:
-    # Where nothing waits, any size goes: else a large proposal could never be made. What is
-    # empty goes always: a leader's first entry, and leaving a joint configuration.
+    # Accept any size if nothing is uncommitted; otherwise a large proposal could never succeed.
+    # Always accept empty entries: a leader's first entry, and leaving a joint configuration.
     limit = raft.config.max_uncommitted_size
     if size and raft.uncommitted_size and raft.uncommitted_size + size > limit:
         raise ProposalDropped(
@@ -106,15 +109,15 @@ def _reserve(raft: Raft, size: int) -> None:
 
 
 def release(raft: Raft, entries: Sequence[Entry]) -> None:
-    """Entries were applied: their place among the uncommitted ones is free."""
+    """Subtract applied entries from the size of the uncommitted log."""
     if raft.uncommitted_size:
         size = sum([len(entry.data) for entry in entries])
-        # Entries of earlier leaders were not counted in.
+        # Entries from earlier leaders were never counted, so clamp at zero.
         raft.uncommitted_size = max(0, raft.uncommitted_size - size)
 
 
 def withdraw(raft: Raft) -> bool:
-    """Take back what is not stored, where nobody else can have it. Whether that was possible."""
+    """Withdraw the unstored entries if no other node can have them. Return whether it did."""
     if raft.role is not Role.LEADER or raft.tracker.others or not raft.committed_in_own_term():
         return False
     release(raft, raft.log.withdraw())
@@ -123,7 +126,7 @@ def withdraw(raft: Raft) -> bool:
 
 
 def forward_proposal(raft: Raft, message: Message) -> None:
-    """PROP at a follower. Raises `ProposalDropped` without a leader."""
+    """Forward a PROP from a follower. Raises `ProposalDropped` if there is no leader."""
     if raft.leader == NOBODY:
         raise ProposalDropped(f"no leader is known in term {raft.term}")
     raft.messages.append(
@@ -132,5 +135,5 @@ def forward_proposal(raft: Raft, message: Message) -> None:
 
 
 def refuse_proposal(raft: Raft, message: Message) -> None:
-    """PROP at a candidate. Raises `ProposalDropped`."""
+    """Reject a PROP on a candidate by raising `ProposalDropped`."""
     raise ProposalDropped(f"an election is under way in term {raft.term}")

@@ -1,16 +1,16 @@
-"""What a majority, or both majorities of a joint configuration, have agreed on."""
+"""Computes commit indexes and vote results for simple and joint quorums."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 
-# What an empty set of voters has reached: it never holds the other half back.
+# The index of an empty set of voters, which must never limit the other half of a joint quorum.
 UNBOUNDED = 2**64 - 1
 
 
 class VoteResult(Enum):
-    """How a vote stands."""
+    """The current result of a vote."""
 
     PENDING = "pending"
     LOST = "lost"
@@ -18,22 +18,22 @@ class VoteResult(Enum):
 
 
 def majority_index(reached: Sequence[int]) -> int:
-    """The highest index that a majority has reached; one number a voter, 0 for unknown."""
+    """Return the highest index reached by a majority, given each voter's index (0 if unknown)."""
     if not reached:
         return UNBOUNDED
     return sorted(reached)[(len(reached) - 1) // 2]
 
 
 def joint_index(incoming: Sequence[int], outgoing: Sequence[int]) -> int:
-    """The highest index that both halves have reached."""
+    """Return the highest index reached by a majority of each half."""
     index = majority_index(incoming)
     return min(index, majority_index(outgoing)) if outgoing else index
 
 
 def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    """How a vote stands among ``voters``; who is not in ``votes`` has not answered.
+    """Return the result of a vote among ``voters``. Voters not in ``votes`` have not responded.
 
-    No voters win every vote, as they reach every index.
+    An empty set of voters wins every vote, just as it reaches every index.
     """
     granted = refused = 0
     for voter in voters:
@@ -44,15 +44,22 @@ def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteRes
     needed = len(voters) // 2 + 1
     if granted >= needed or not voters:
         return VoteResult.WON
-    # What has not answered may still grant; nobody waits for it once that is not enough.
+    # The vote is lost as soon as the outstanding responses can no longer produce a majority.
     return VoteResult.LOST if len(voters) - refused < needed else VoteResult.PENDING
 
 
 def joint_vote(
     incoming: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]
 ) -> VoteResult:
-    """How a vote stands that both halves have to win; losing one half loses it."""
-    one, other = majority_vote(incoming, votes), majority_vote(outgoing, votes)
-    if one is other:
-        return one
-    return VoteResult.LOST if VoteResult.LOST in (one, other) else VoteResult.PENDING
+    """Return the result of a vote that needs both halves. Losing either half loses the vote."""
+    incoming_result, outgoing_result = (
+        majority_vote(incoming, votes),
+        majority_vote(outgoing, votes),
+    )
+    if incoming_result is outgoing_result:
+        return incoming_result
+    return (
+        VoteResult.LOST
+        if VoteResult.LOST in (incoming_result, outgoing_result)
+        else VoteResult.PENDING
+    )

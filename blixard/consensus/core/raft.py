@@ -1,8 +1,8 @@
-"""The state of one Raft node, and the transitions between its roles.
+"""Holds the state of one Raft node and implements the transitions between roles.
 
-What a role makes of a message is in the modules beside this one (`election`, `following`,
-`replication`, `proposing`, `reading`, `membership`); `stepping` joins them by tables. They
-change the state here and nothing else.
+The message handlers are in the sibling modules `election`, `following`, `replication`, `proposing`,
+`reading` and `membership`, and `blixard.consensus.core.stepping` dispatches to them. The handlers
+have no side effects other than modifying this state.
 """
 
 from __future__ import annotations
@@ -31,10 +31,11 @@ _FOLLOWER, _CANDIDATE, _LEADER, _PRE_CANDIDATE = Role
 
 
 class Raft:
-    """One node's state.
+    """The state of one node.
 
-    ``messages`` may leave in any order with storing; ``answers`` attest what this node knows
-    and wait until it is durable; ``own_votes`` are answers to itself, and wait as well.
+    ``messages`` are outgoing messages; `Ready` decides by kind whether they may precede a sync.
+    ``answers`` are responses that vouch for this node's state and must wait until it is durable.
+    ``own_votes`` are the node's votes for itself, which must also wait.
     """
 
     __slots__ = (
@@ -73,7 +74,7 @@ class Raft:
         self.election_elapsed = self.heartbeat_elapsed = 0
         self.randomized_election_timeout = 0
         self.lead_transferee = NOBODY
-        # No change of the configuration is proposed until what is applied has come this far.
+        # No configuration change may be proposed until this index has been applied.
         self.pending_conf_index = 0
         self.uncommitted_size = 0
         self.reads = ReadQueue()
@@ -87,7 +88,7 @@ class Raft:
 
     def _recover(self, hard_state: HardState, applied: int) -> None:
         log = self.log
-        # The commit index is not synced: what was applied was committed, whatever it says.
+        # The stored commit index is not synced and may lag. Applied entries are always committed.
         committed = max(hard_state.commit, applied)
         if committed > log.last_index():
             raise BlixardError(
@@ -98,20 +99,20 @@ class Raft:
         log.commit_to(committed)
         log.applied_to(applied)
         if not self.config.disable_conf_change_validation:
-            # A leader proposes a change once it has applied the one before. So a change that
-            # another one follows is committed, also where a torn write has lost the commit index
-            # that came with the other one. Who did not know it would stand for election by a
-            # configuration two changes old, whose majorities need not overlap with today's.
+            # A leader proposes a change only after applying the previous change. A change that is
+            # followed by another is therefore committed, even if a torn write lost the commit index
+            # that came with the later change. Otherwise this node could campaign in a configuration
+            # two changes old, whose majorities need not overlap with the current ones.
             log.commit_to(log.last_followed_conf_change())
 
     def use_configuration(self, conf_state: ConfState) -> None:
-        """Take a whole configuration as it is, from storage or from a snapshot."""
+        """Install a complete configuration from storage or from a snapshot."""
         changed = confchange.restored(self.tracker, conf_state, self.log.last_index())
         self.tracker.install(*changed)
 
     @property
     def hard_state(self) -> HardState:
-        """What has to survive a crash, as it is now."""
+        """The current values of the state that must survive a crash."""
         return HardState(self.term, self.vote, self.log.committed)
 
     @property
@@ -123,26 +124,29 @@ class Raft:
     # Roles.
 
     def become_follower(self, term: int, leader: int) -> None:
-        """Follow ``leader``, or wait to hear of one."""
+        """Become a follower of ``leader``, which is 0 if no leader is known."""
         self._reset(term)
         self.role, self.leader = _FOLLOWER, leader
 
     def become_pre_candidate(self) -> None:
-        """Ask whether an election could be won; term and vote stay (thesis, 9.6)."""
+        """Become a pre-candidate, leaving the term and the vote unchanged (thesis, 9.6)."""
         assert self.role is not _LEADER
         self.tracker.votes = {}
         self.role, self.leader = _PRE_CANDIDATE, NOBODY
 
     def become_candidate(self) -> None:
-        """Stand in a new term, and give the own vote to oneself."""
+        """Become a candidate in a new term and vote for this node."""
         assert self.role is not _LEADER
         self._reset(self.term + 1)
         self.vote = self.id
         self.role = _CANDIDATE
 
     def become_leader(self) -> None:
-        """Lead, and append an empty entry: only an entry of the own term can be committed, and
-        all before with it (paper, 5.4.2 and 8)."""
+        """Become the leader and append an empty entry.
+
+        Entries of earlier terms are committed only by committing an entry of the leader's own term
+        (paper, 5.4.2 and 8).
+        """
         assert self.role is _CANDIDATE
         self._reset(self.term)
         self.role, self.leader = _LEADER, self.id
@@ -150,7 +154,7 @@ class Raft:
         assert own is not None
         own.become_replicate()
         own.recent_active = True
-        # An earlier leader's change may be in the log, unapplied: no other until it is applied.
+        # The log may hold an earlier leader's unapplied change. Allow no new change before that.
         self.pending_conf_index = self.log.last_index()
         self.log.append((Entry(self.term, self.log.last_index() + 1, EntryKind.NORMAL, b""),))
 
@@ -170,24 +174,24 @@ class Raft:
         self.reads = ReadQueue()
 
     def draw_election_timeout(self) -> None:
-        """A timeout from one to two election timeouts, to keep nodes from standing at once."""
+        """Pick a random timeout of one to two election timeouts, to avoid split votes."""
         timeout = self.election_timeout
         self.randomized_election_timeout = timeout + self.config.random(timeout)
 
-    # What several roles do.
+    # Helpers shared by several roles.
 
     def answer(
         self, kind: MessageKind, to: int, index: int = 0, *, term: int = -1, reject: bool = False
     ) -> None:
-        """Queue an answer that leaves once what it attests is durable."""
+        """Queue a response to be sent once the state that it vouches for is durable."""
         term = self.term if term < 0 else term
         self.answers.append(Message(kind, to, self.id, term, 0, index, reject=reject))
 
     def maybe_commit(self) -> bool:
-        """Commit what a quorum has, if its last entry is of this term. Whether anything was.
+        """Advance the commit index to a quorum's match index. Return whether it advanced.
 
-        Entries of earlier terms are committed by one of this term that follows them, never by
-        their number of copies (paper, 5.4.2 and figure 8).
+        The entry at that index must be from the current term. Entries of earlier terms are
+        committed only by a later entry, never by counting replicas (paper, 5.4.2 and figure 8).
         """
         log = self.log
         index = self.tracker.committed()
@@ -197,7 +201,10 @@ class Raft:
         return True
 
     def committed_in_own_term(self) -> bool:
-        """Whether the commit index is known to be the cluster's newest (thesis, 6.4)."""
+        """Return whether an entry of the current term is committed.
+
+        Only then is the leader's commit index known to be the cluster's latest (thesis, 6.4).
+        """
         return self._is_of_this_term(self.log.committed)
 
     def _is_of_this_term(self, index: int) -> bool:

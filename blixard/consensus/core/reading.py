@@ -1,4 +1,4 @@
-"""Linearizable reads: an index to read at, given out by a leader that still leads (thesis, 6.4)."""
+"""Implements ReadIndex: a leader confirms its leadership and grants a read index (thesis, 6.4)."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ if TYPE_CHECKING:
 
 
 def take_request(raft: Raft, message: Message) -> None:
-    """READ_INDEX at a leader."""
+    """Handle a READ_INDEX on the leader."""
     if not raft.committed_in_own_term():
-        # What earlier leaders committed is not all known yet: a read could miss some of it.
+        # The commit index may not yet include all entries committed by earlier leaders.
         raft.reads.before_commit.append((message.sender, message.context))
         return
     _begin(raft, message.sender, message.context)
 
 
 def release_early(raft: Raft) -> None:
-    """Begin what came before this leader had committed in its own term."""
+    """Start the reads that arrived before this leader had committed an entry of its own term."""
     early = raft.reads.before_commit
     if early and raft.committed_in_own_term():
         raft.reads.before_commit = []
@@ -37,20 +37,20 @@ def _begin(raft: Raft, requester: int, context: bytes) -> None:
         return
     reads = raft.reads
     reads.add(index, requester, context)
-    # Enough by itself where both halves of a joint configuration are this node alone; not
-    # counted where it is no voter.
+    # The leader's own acknowledgement suffices if it is the only voter in both halves of a joint
+    # configuration. It is not counted if the leader is not a voter.
     _take_answer_of(raft, raft.id, reads.round)
     if reads.waiting:
         sending.broadcast_heartbeat(raft)
 
 
 def take_answer(raft: Raft, message: Message) -> None:
-    """A node has answered the heartbeat of a round."""
+    """Handle a heartbeat response that acknowledges a read round."""
     _take_answer_of(raft, message.sender, int.from_bytes(message.context, "big"))
 
 
 def release_agreed(raft: Raft) -> None:
-    """Let pass what the quorum of a new configuration has answered already."""
+    """Release the reads that a quorum of the new configuration has already acknowledged."""
     if raft.reads.waiting:
         _take_answer_of(raft, raft.id, raft.reads.round)
 
@@ -69,10 +69,10 @@ def _pass(raft: Raft, index: int, requester: int, context: bytes) -> None:
 
 
 def forward_request(raft: Raft, message: Message) -> None:
-    """READ_INDEX at a follower. Raises `ProposalDropped` without a leader."""
+    """Forward a READ_INDEX from a follower. Raises `ProposalDropped` if there is no leader."""
     if raft.leader == NOBODY:
         raise ProposalDropped("no leader is known that could give an index to read at")
-    # The term stays open: whoever leads when it arrives may answer it.
+    # The message has no term, so the leader of any term may answer it.
     raft.messages.append(
         Message(
             MessageKind.READ_INDEX,
@@ -84,10 +84,10 @@ def forward_request(raft: Raft, message: Message) -> None:
 
 
 def refuse_request(raft: Raft, message: Message) -> None:
-    """READ_INDEX at a candidate. Raises `ProposalDropped`."""
+    """Reject a READ_INDEX on a candidate by raising `ProposalDropped`."""
     raise ProposalDropped("an election is under way: nobody can give an index to read at")
 
 
 def take_index(raft: Raft, message: Message) -> None:
-    """READ_INDEX_RESP: the leader has answered."""
+    """Handle a READ_INDEX_RESP from the leader."""
     raft.read_states.append(ReadState(message.index, message.context))

@@ -1,4 +1,4 @@
-"""Reads that wait for proof that their leader still leads (thesis, 6.4)."""
+"""Queues reads on the leader until a quorum confirms its leadership (thesis, 6.4)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from blixard.consensus.core.tracker import Tracker
 
 
 class WaitingRead(NamedTuple):
-    """A read that may pass at ``read_at`` once a quorum has answered round ``number``."""
+    """A read that is granted index ``read_at`` once a quorum acknowledges round ``number``."""
 
     number: int
     read_at: int
@@ -18,11 +18,12 @@ class WaitingRead(NamedTuple):
 
 
 class ReadQueue:
-    """The reads that a leader holds back, in order.
+    """The leader's unconfirmed reads, in order of arrival.
 
-    Rounds are numbered, and a heartbeat carries the newest number: who answers it has heard the
-    leader after every read up to that round came, so one answer counts for all of them. The
-    numbers begin anew with each leadership; answers to an earlier one are of an earlier term.
+    Rounds are numbered, and each heartbeat carries the latest number. A node that responds has
+    accepted the leader after all reads up to that round arrived, so one response counts for all
+    those reads. Numbering restarts with each leadership, which is safe because responses to an
+    earlier leadership have an earlier term.
     """
 
     __slots__ = ("_answered", "_waiting", "before_commit", "round")
@@ -31,21 +32,21 @@ class ReadQueue:
         self.round = 0
         self._answered: dict[int, int] = {}
         self._waiting: deque[WaitingRead] = deque()
-        # (requester, context) of what came before the leader committed in its own term.
+        # (requester, context) of reads that arrived before the leader committed in its own term.
         self.before_commit: list[tuple[int, bytes]] = []
 
     def add(self, index: int, requester: int, context: bytes) -> None:
-        """Hold back a read that came when ``index`` was committed; starts a new round."""
+        """Queue a read that arrived at commit index ``index``, and start a new round."""
         self.round += 1
         self._waiting.append(WaitingRead(self.round, index, requester, context))
 
     @property
     def heartbeat_context(self) -> bytes:
-        """What a heartbeat carries, and its answer brings back: the newest round under way."""
+        """The latest pending round, which a heartbeat carries and its response echoes."""
         return self.round.to_bytes(8, "big") if self._waiting else b""
 
     def answered(self, node: int, number: int, tracker: Tracker) -> list[WaitingRead]:
-        """``node`` has answered a round; the reads that may pass now, in order."""
+        """Record that ``node`` acknowledged a round, and return the confirmed reads in order."""
         if number > self._answered.get(node, 0):
             self._answered[node] = number
         agreed = tracker.agreed(self._answered)
@@ -56,5 +57,5 @@ class ReadQueue:
 
     @property
     def waiting(self) -> bool:
-        """Whether a round is under way."""
+        """Whether a round is in progress."""
         return bool(self._waiting)

@@ -1,4 +1,4 @@
-"""What the core wants done, and in which order."""
+"""Defines `Ready`, the batch of work that the core hands to its driver."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from blixard.consensus.core.messages import (
     SoftState,
 )
 
-# Everything else may attest what this Ready makes durable: an answer that the entries are here
-# or that a vote was cast, or a request for votes for a log and a term that a crash must not
-# take back. What is listed says only what is durable already, or what somebody else answers for:
-# the leader's entries count for the leader itself only once they are synced (at `advance`).
+# All other message kinds may vouch for data in this Ready: a response that entries are stored or a
+# vote is cast, or a vote request for a log and term that must survive a crash. The kinds listed
+# here make no claim about unsynced local data. In particular, the leader counts itself as having
+# its entries only after they are synced (in `advance`).
 _MAY_LEAVE_BEFORE_SYNC = frozenset(
     kind.value
     for kind in (
@@ -32,31 +32,32 @@ _MAY_LEAVE_BEFORE_SYNC = frozenset(
         MessageKind.READ_INDEX_RESP,
     )
 )
-# By kind.
+# Indexed by message kind.
 LEAVES_BEFORE_SYNC = tuple(kind.value in _MAY_LEAVE_BEFORE_SYNC for kind in MessageKind)
 
 
 class Ready(msgspec.Struct, frozen=True, gc=False):
-    """A batch of work for the driver. The order of the steps, each of which may be empty:
+    """A batch of work for the driver, to be done in this order. Any step may be empty.
 
-    1. Send ``messages_before_sync``, at once: the leader's followers write while it does.
-    2. Make ``snapshot`` durable and let it replace the log and the state machine's state; then
-       append ``entries``, replacing what the log holds from their first index on; write
-       ``hard_state``. All three go into one group commit.
-    3. When ``must_sync`` or ``snapshot``: wait until all of it is durable. A hard state whose
-       commit index alone moved needs no sync.
+    1. Send ``messages_before_sync`` immediately, so that followers write in parallel with the
+       leader.
+    2. Store ``snapshot`` and replace the log and the state machine's state with it. Append
+       ``entries``, replacing existing entries from their first index onwards. Write ``hard_state``.
+       All three form one group commit.
+    3. If ``must_sync`` or ``snapshot`` is set, wait until the writes are durable. A hard state in
+       which only the commit index changed needs no sync.
     4. Send ``messages_after_sync``.
-    5. Apply ``committed_entries`` in order, each CONF_CHANGE also through
-       `RawNode.apply_conf_change`. They may be among ``entries``: hence not before step 3.
-    6. `RawNode.advance`. Only then the leader counts itself among those that have the entries.
+    5. Apply ``committed_entries`` in order, and pass each CONF_CHANGE to
+       `RawNode.apply_conf_change`. They may overlap ``entries``, so this step must follow step 3.
+    6. Call `RawNode.advance`. Only then does the leader count itself as having the entries.
 
-    Steps 4 and 5 may trade places, and committed entries from before ``entries`` may be applied
-    at once: they are durable. Between `RawNode.ready` and `RawNode.advance` the node may be
-    stepped, ticked and proposed to: what comes of it is in the next Ready, but for what
-    `RawNode.early_messages`, `RawNode.early_reads` and `RawNode.early_entries` give.
+    Steps 4 and 5 may be swapped. Committed entries that precede ``entries`` are already durable and
+    may be applied immediately. Between `RawNode.ready` and `RawNode.advance` the node accepts
+    messages, ticks and proposals. The resulting work goes into the next Ready, unless it is taken
+    with `RawNode.early_messages`, `RawNode.early_reads` or `RawNode.early_entries`.
 
-    ``soft_state`` and ``hard_state`` are None where they have not changed. A read of
-    ``read_states`` may be answered once its index is applied.
+    ``soft_state`` and ``hard_state`` are None if unchanged. A read in ``read_states`` may be served
+    once its index is applied.
     """
 
     soft_state: SoftState | None = None
@@ -70,10 +71,10 @@ class Ready(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def messages_before_sync(self) -> list[Message]:
-        """What says nothing about the durability of this Ready, in order."""
+        """The messages that do not depend on this Ready being durable, in order."""
         return [message for message in self.messages if LEAVES_BEFORE_SYNC[message.kind]]
 
     @property
     def messages_after_sync(self) -> list[Message]:
-        """What may only be sent once this Ready is durable, in order."""
+        """The messages that may be sent only once this Ready is durable, in order."""
         return [message for message in self.messages if not LEAVES_BEFORE_SYNC[message.kind]]

@@ -1,4 +1,4 @@
-"""What a leader learns from the answers to what it sent, and sends next."""
+"""Handles followers' responses on the leader and decides what to send next."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ _PROBE, _REPLICATE, _SNAPSHOT = ProgressState
 
 
 def take_append_answer(raft: Raft, message: Message) -> None:
-    """APP_RESP at a leader. Raises `InvalidMessage`."""
+    """Handle an APP_RESP on the leader. Raises `InvalidMessage`."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
         return
     if message.index > raft.log.last_index():
-        # A leader's log does not become shorter in its term: nobody can have been sent more.
+        # A leader's log never shrinks during its term, so this index cannot have been sent.
         raise InvalidMessage(
             "message.index",
             f"node {message.sender} answers for entry {message.index} in term {raft.term}, whose "
@@ -37,7 +37,7 @@ def take_append_answer(raft: Raft, message: Message) -> None:
 def _take_refusal(raft: Raft, message: Message, progress: Progress) -> None:
     hint = message.reject_hint
     if message.log_term:
-        # Skips, in one step, all terms that the node cannot have (paper, end of 5.3).
+        # Skip all terms that the node cannot have in a single step (paper, end of 5.3).
         hint, _ = raft.log.agreement_hint(hint, message.log_term)
     if progress.decrease_to(message.index, hint):
         if progress.state is _REPLICATE:
@@ -46,7 +46,7 @@ def _take_refusal(raft: Raft, message: Message, progress: Progress) -> None:
 
 
 def acknowledged(raft: Raft, node: int, progress: Progress, index: int) -> None:
-    """``node``, which may be this one, has durably what the leader has up to ``index``."""
+    """Record that ``node``, possibly the leader itself, has stored the log up to ``index``."""
     state = progress.state
     if not progress.update(index) and not (state is _PROBE and progress.match == index):
         return
@@ -55,10 +55,10 @@ def acknowledged(raft: Raft, node: int, progress: Progress, index: int) -> None:
     elif state is _PROBE:
         progress.become_replicate()
     elif progress.match + 1 >= raft.log.first_index():
-        # Whichever snapshot it got: from here on the log has what it needs.
+        # Whichever snapshot the node received, it can now catch up from the log.
         progress.become_probe()
         progress.become_replicate()
-    # What was committed before needs no more copies.
+    # Acknowledgements of committed entries cannot advance the commit index.
     if index > raft.log.committed and raft.maybe_commit():
         reading.release_early(raft)
         sending.broadcast_append(raft)
@@ -73,12 +73,12 @@ def acknowledged(raft: Raft, node: int, progress: Progress, index: int) -> None:
 
 
 def take_heartbeat_answer(raft: Raft, message: Message) -> None:
-    """HEARTBEAT_RESP at a leader."""
+    """Handle a HEARTBEAT_RESP on the leader."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
         return
     progress.recent_active = True
-    # Whatever was under way may be lost: one more probe.
+    # In-flight messages may have been lost, so allow another probe.
     progress.flow_paused = False
     if progress.match < raft.log.last_index() or progress.state is _PROBE:
         sending.send_append(raft, message.sender, progress)
@@ -87,19 +87,19 @@ def take_heartbeat_answer(raft: Raft, message: Message) -> None:
 
 
 def take_snapshot_status(raft: Raft, message: Message) -> None:
-    """SNAP_STATUS: sending a snapshot has ended."""
+    """Handle a SNAP_STATUS, which reports the end of a snapshot transfer."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None or progress.state is not _SNAPSHOT:
         return
     if message.reject:
         progress.pending_snapshot = 0
     progress.become_probe()
-    # After success its APP_RESP says more than a probe would; after failure, not at once again.
+    # After success, wait for the node's APP_RESP. After failure, wait for a heartbeat to retry.
     progress.flow_paused = True
 
 
 def take_unreachable(raft: Raft, message: Message) -> None:
-    """UNREACHABLE: messages get lost, most likely those under way too."""
+    """Handle an UNREACHABLE: switch to probing, because in-flight messages are probably lost."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is not None and progress.state is _REPLICATE:
         progress.become_probe()

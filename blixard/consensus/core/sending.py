@@ -1,4 +1,4 @@
-"""What a leader sends: entries, snapshots and heartbeats."""
+"""Builds the leader's outgoing messages: entries, snapshots and heartbeats."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ _APP, _HEARTBEAT, _SNAP = MessageKind.APP, MessageKind.HEARTBEAT, MessageKind.SN
 
 
 def broadcast_append(raft: Raft) -> None:
-    """Send every node what it lacks, at least the commit index."""
+    """Send each node its missing entries, or just the commit index if it has all entries."""
     for node, progress in raft.tracker.others:
         send_append(raft, node, progress)
 
 
 def broadcast_entries(raft: Raft) -> None:
-    """Send every node entries that it lacks."""
+    """Send each node its missing entries, if any."""
     for node, progress in raft.tracker.others:
         send_append(raft, node, progress, if_empty=False)
 
 
 def send_append(raft: Raft, node: int, progress: Progress, *, if_empty: bool = True) -> bool:
-    """Send one APP, or a snapshot where its entries are compacted away. Whether it did."""
+    """Send one APP, or a snapshot if the entries are compacted. Return whether it was sent."""
     if progress.flow_paused or progress.state is _SNAPSHOT:
         return False
     log, config = raft.log, raft.config
@@ -57,7 +57,7 @@ def send_append(raft: Raft, node: int, progress: Progress, *, if_empty: bool = T
 
 
 def _send_snapshot(raft: Raft, node: int, progress: Progress) -> bool:
-    # To a node that is not there, a snapshot would be made, and lost, again and again.
+    # Skip an inactive node, or snapshots for it would be created and lost repeatedly.
     if not progress.recent_active:
         return False
     try:
@@ -70,11 +70,11 @@ def _send_snapshot(raft: Raft, node: int, progress: Progress) -> bool:
 
 
 def broadcast_heartbeat(raft: Raft) -> None:
-    """Send every node a heartbeat, with the newest round of reads if one is under way."""
+    """Send each node a heartbeat, including the latest read round if one is in progress."""
     context = raft.reads.heartbeat_context
     committed = raft.log.committed
     for node, progress in raft.tracker.others:
-        # Not beyond what is known to agree: what the node has there may be something else.
+        # Limit the commit index to the match index, because the node's later entries may differ.
         commit = min(progress.match, committed)
         raft.messages.append(
             Message(_HEARTBEAT, node, raft.id, raft.term, commit=commit, context=context)
@@ -83,5 +83,5 @@ def broadcast_heartbeat(raft: Raft) -> None:
 
 
 def send_timeout_now(raft: Raft, node: int) -> None:
-    """Tell a node that has the whole log to stand at once (thesis, 3.10)."""
+    """Instruct an up-to-date node to start an election immediately (thesis, 3.10)."""
     raft.messages.append(Message(MessageKind.TIMEOUT_NOW, node, raft.id, raft.term))

@@ -1,4 +1,4 @@
-"""Where a node stands, for people and for metrics."""
+"""Reports the status of a Raft node for diagnostics and metrics."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from blixard.consensus.core.raft import Raft
 
 
 class ProgressStatus(msgspec.Struct, frozen=True):
-    """What a leader knows of one node's log. ``state``: probe, replicate or snapshot.
+    """The leader's view of one node's log. ``state`` is probe, replicate or snapshot.
 
-    ``answers``: it was heard within the last two election timeouts.
+    ``answers`` is true if the node has responded within the last two election timeouts.
     """
 
     state: str
@@ -28,7 +28,7 @@ class ProgressStatus(msgspec.Struct, frozen=True):
 
 
 class BasicStatus(msgspec.Struct, frozen=True):
-    """Where a node stands; cheap."""
+    """The part of a node's status that is cheap to compute."""
 
     id: int
     hard_state: HardState
@@ -39,7 +39,7 @@ class BasicStatus(msgspec.Struct, frozen=True):
 
 
 class Status(msgspec.Struct, frozen=True):
-    """Where a node stands, and, if it leads, where the others do."""
+    """The status of a node and, on the leader, the progress of all nodes."""
 
     basic: BasicStatus
     conf_state: ConfState
@@ -47,22 +47,22 @@ class Status(msgspec.Struct, frozen=True):
 
     @property
     def leads(self) -> bool:
-        """Whether this node leads."""
+        """Whether this node is the leader."""
         return self.basic.soft_state.role is Role.LEADER
 
 
 def status_of(raft: Raft) -> Status:
-    """Everything that there is to know of a node."""
+    """Return the full status of a node."""
     progress = raft.tracker.progress if raft.role is Role.LEADER else {}
     return Status(
         basic_status_of(raft),
         raft.tracker.conf_state,
-        {node: _progress_status(seen) for node, seen in progress.items()},
+        {node: _progress_status(peer) for node, peer in progress.items()},
     )
 
 
 def basic_status_of(raft: Raft) -> BasicStatus:
-    """What changes often."""
+    """Return the frequently changing part of a node's status."""
     return BasicStatus(
         raft.id,
         raft.hard_state,

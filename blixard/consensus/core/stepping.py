@@ -1,4 +1,4 @@
-"""A message meets a node: first its term, then the table of the node's role."""
+"""Dispatches messages and ticks. A message is checked for its term, then handled by role."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _LEADER = Role.LEADER
 
 
 def _ignore(raft: Raft, message: Message) -> None:
-    """A message that means nothing in this role."""
+    """Ignore a message that has no meaning in this role."""
 
 
 def _table(handlers: Mapping[MessageKind, Handler]) -> tuple[Handler, ...]:
@@ -79,12 +79,12 @@ _BY_ROLE = {
     ),
 }
 
-# By role, then by kind of message: both are numbers.
+# Indexed by role and then by message kind, both of which are integers.
 HANDLERS = [_BY_ROLE[role] for role in Role]
 
 
 def step(raft: Raft, message: Message) -> None:
-    """Take a message. One of term 0 is local, or of no term (proposals and reads)."""
+    """Handle a message. Term 0 marks a local message, a proposal or a read request."""
     term = message.term
     if term == raft.term or not term:
         HANDLERS[raft.role][message.kind](raft, message)
@@ -96,7 +96,7 @@ def step(raft: Raft, message: Message) -> None:
 
 
 def _may_raise_term(raft: Raft, message: Message) -> bool:
-    """Go over to a newer term where the message says so; False to pass the message over."""
+    """Adopt a message's higher term if appropriate. Return False to ignore the message."""
     kind = message.kind
     if (kind is _VOTE or kind is _PRE_VOTE) and (
         message.context != election.HANDED_OVER
@@ -104,9 +104,9 @@ def _may_raise_term(raft: Raft, message: Message) -> bool:
         and raft.leader != NOBODY
         and raft.election_elapsed < raft.election_timeout
     ):
-        # Whoever hears from a leader does not help to depose it (thesis, 4.2.3).
+        # A node in contact with a leader does not help to replace that leader (thesis, 4.2.3).
         return False
-    # A pre-vote's term is one that may come to be. Where it is refused, the term is a real one.
+    # A pre-vote carries a hypothetical future term, but a rejection carries a real term.
     if kind is _PRE_VOTE or (kind is _PRE_VOTE_RESP and not message.reject):
         return True
     raft.become_follower(message.term, message.sender if _FROM_LEADER[kind] else NOBODY)
@@ -116,8 +116,8 @@ def _may_raise_term(raft: Raft, message: Message) -> bool:
 def _refuse_old(raft: Raft, message: Message) -> None:
     config = raft.config
     if message.kind in (_Kind.HEARTBEAT, _Kind.APP) and (config.check_quorum or config.pre_vote):
-        # A node of a higher term that cannot win (it came back from a partition) would neither
-        # be heard nor follow: the answer's term makes the old leader step down and stand anew.
+        # A node that returns from a partition with a higher term can neither win an election nor
+        # follow the leader. Responding with the higher term forces that leader into a new election.
         raft.answer(_Kind.APP_RESP, message.sender)
     elif message.kind is _PRE_VOTE:
         raft.answer(_PRE_VOTE_RESP, message.sender, reject=True)
@@ -128,7 +128,7 @@ _WITHOUT_TERM = tuple(kind in (_Kind.PROP, _Kind.READ_INDEX) for kind in _Kind)
 
 
 def check(message: Message) -> None:
-    """Raise `InvalidMessage` for what no correct node sends to another."""
+    """Raise `InvalidMessage` for a message that a correct node never sends to another node."""
     kind = message.kind
     if _LOCAL[kind]:
         raise InvalidMessage("message.kind", f"{kind.name} is never sent to another node")
@@ -152,7 +152,7 @@ def check(message: Message) -> None:
 
 
 def tick(raft: Raft) -> None:
-    """One tick of the logical clock."""
+    """Advance the logical clock by one tick."""
     raft.election_elapsed += 1
     if raft.role is _LEADER:
         _tick_leader(raft)
@@ -170,7 +170,7 @@ def _tick_leader(raft: Raft) -> None:
             if raft.role is not _LEADER:
                 return
         if raft.lead_transferee != NOBODY:
-            # Whoever was to lead has not made it in time: go on.
+            # The leadership transfer has timed out. Abort it and continue as leader.
             raft.lead_transferee = NOBODY
             membership.leave_joint_when_due(raft)
     if raft.heartbeat_elapsed >= raft.config.heartbeat_tick:

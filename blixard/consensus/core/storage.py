@@ -1,4 +1,4 @@
-"""What the core reads of the durable log, and an implementation in memory."""
+"""Defines the core's read interface to the durable log, and an in-memory implementation."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from blixard.consensus.core.messages import (
 
 NO_LIMIT = 2**63 - 1
 
-# Counted for each entry beside its data, so that a million empty ones have a size too.
+# Added to the size of each entry, so that size limits also bound the number of empty entries.
 ENTRY_OVERHEAD_BYTES = 16
 
 
 def entries_within(entries: Sequence[Entry], max_bytes: int) -> int:
-    """How many of ``entries`` fit into ``max_bytes``, but at least one if there is one."""
+    """Return how many of ``entries`` fit in ``max_bytes``, but at least one if there are any."""
     if max_bytes >= NO_LIMIT:
         return len(entries)
     size = 0
@@ -35,54 +35,53 @@ def entries_within(entries: Sequence[Entry], max_bytes: int) -> int:
 
 
 class LogStorage(Protocol):
-    """What the core reads. Only the driver writes, as each `Ready` says. `term` and the indexes
-    are asked for with every message, and have to come from memory; `entries` may block on a disk,
-    for a follower that is far behind, or for what is applied after a start.
+    """Read access to the log for the core. Only the driver writes, as each `Ready` instructs.
 
-    The log is a snapshot that ends at index ``first_index() - 1`` (0 for none) and the entries
-    ``first_index()`` to ``last_index()``, without a gap.
+    `term` and the index methods are called for every message and must be served from memory.
+    `entries` may block on disk, for a lagging follower or for the replay after a restart.
+
+    The log consists of a snapshot that ends at ``first_index() - 1`` (0 if there is none) and the
+    consecutive entries ``first_index()`` to ``last_index()``.
     """
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """The hard state, and the configuration as of `Config.applied`; read once, at start."""
+        """Return the hard state and the configuration at `Config.applied`. Read once at startup."""
         ...
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> Sequence[Entry]:
-        """Entries ``lo`` (included) to ``hi`` (not included), from the first on as many as fit
-        into ``max_bytes``, but at least one.
+        """Return the longest prefix of [lo, hi) that fits in ``max_bytes``, at least one entry.
 
-        Raises `Compacted` when ``lo < first_index()``, `Unavailable` when
-        ``hi > last_index() + 1``.
+        Raises `Compacted` if ``lo < first_index()`` and `Unavailable` if ``hi > last_index() + 1``.
         """
         ...
 
     def term(self, index: int) -> int:
-        """The term of entry ``index``, also of the last one that the snapshot covers.
+        """Return the term of entry ``index``, which may be the snapshot's last entry.
 
-        Raises `Compacted` before ``first_index() - 1``, `Unavailable` after ``last_index()``.
+        Raises `Compacted` before ``first_index() - 1`` and `Unavailable` after ``last_index()``.
         """
         ...
 
     def first_index(self) -> int:
-        """The first index that `entries` can give; 1 for a new log."""
+        """Return the first index that `entries` can return; 1 for a new log."""
         ...
 
     def last_index(self) -> int:
-        """The last index in the log; ``first_index() - 1`` when it has no entries."""
+        """Return the last index in the log, or ``first_index() - 1`` if there are no entries."""
         ...
 
     def snapshot(self) -> Snapshot:
-        """A snapshot of applied state for a follower that needs entries no longer here.
+        """Return a snapshot of applied state for a follower that needs compacted entries.
 
-        Its index is at least ``first_index() - 1``. Raises `SnapshotUnavailable`.
+        The snapshot's index is at least ``first_index() - 1``. Raises `SnapshotUnavailable`.
         """
         ...
 
 
 class MemoryStorage:
-    """A log in memory: for tests, for simulation, and as the tail that a driver serves from.
+    """An in-memory log for tests and simulation. A driver can also use it to cache the log's tail.
 
-    Writes cost what they add: appending n entries is O(n), whatever the log holds.
+    Appending n entries is O(n), regardless of the length of the log.
     """
 
     __slots__ = ("_conf_state", "_entries", "_hard_state", "_offset", "_sizes", "_snapshot")
@@ -94,11 +93,11 @@ class MemoryStorage:
     def _begin_at(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._conf_state = snapshot.meta.conf_state
-        # Entry i is _entries[i - _offset]; [0] stands for the last entry before the log.
+        # Entry i is _entries[i - _offset]. Element 0 is a placeholder for the entry before the log.
         self._offset = snapshot.meta.index
         self._entries: list[Entry] = [Entry(snapshot.meta.term, snapshot.meta.index)]
-        # _sizes[k] bytes are in _entries up to k, counted from anywhere: a limit on bytes is then
-        # a search, whatever the number of entries.
+        # _sizes[k] is the cumulative size up to _entries[k], from an arbitrary origin. A byte limit
+        # can then be applied with a binary search.
         self._sizes: list[int] = [0]
 
     def initial_state(self) -> tuple[HardState, ConfState]:
@@ -113,7 +112,7 @@ class MemoryStorage:
         if end > len(self._entries):
             raise Unavailable(hi)
         if max_bytes < NO_LIMIT:
-            # The first place whose total is over the limit is the first one left out.
+            # The first position whose cumulative size exceeds the limit is the first excluded.
             within = bisect_left(self._sizes, self._sizes[start - 1] + max_bytes + 1, start, end)
             end = max(within, min(start + 1, end))
         return self._entries[start:end]
@@ -142,17 +141,17 @@ class MemoryStorage:
         return self._snapshot
 
     def set_hard_state(self, hard_state: HardState) -> None:
-        """Keep ``Ready.hard_state``."""
+        """Store ``Ready.hard_state``."""
         self._hard_state = hard_state
 
     def set_conf_state(self, conf_state: ConfState) -> None:
-        """Keep the configuration for `initial_state`, where no snapshot brings it."""
+        """Set the configuration for `initial_state` if no snapshot provides it."""
         self._conf_state = conf_state
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Keep ``Ready.entries``; what the log holds from their first index on is replaced.
+        """Store ``Ready.entries``, replacing existing entries from their first index onwards.
 
-        Entries that a snapshot already covers are passed over. Raises `Unavailable` where they
+        Entries that a snapshot already covers are skipped. Raises `Unavailable` if the entries
         would leave a gap.
         """
         if not entries:
@@ -173,18 +172,19 @@ class MemoryStorage:
         self._sizes.extend(more)
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
-        """Keep ``Ready.snapshot``, which replaces the whole log.
+        """Store ``Ready.snapshot``, which replaces the entire log.
 
-        Raises `Compacted` for one that is not newer than the newest here.
+        Raises `Compacted` if the snapshot is not newer than the current snapshot.
         """
         if snapshot.meta.index <= self._snapshot.meta.index:
             raise Compacted(snapshot.meta.index)
         self._begin_at(snapshot)
 
     def create_snapshot(self, index: int, conf_state: ConfState, data: bytes) -> Snapshot:
-        """Take note of the state after the applied entry ``index``; the log stays.
+        """Record a snapshot of the state after the applied entry ``index``, keeping the log.
 
-        Raises `Compacted` for one that is not newer, `Unavailable` beyond the log.
+        Raises `Compacted` if the snapshot is not newer than the current snapshot, and `Unavailable`
+        if ``index`` is beyond the log.
         """
         if index <= self._snapshot.meta.index:
             raise Compacted(index)
@@ -194,9 +194,10 @@ class MemoryStorage:
         return self._snapshot
 
     def compact(self, index: int) -> None:
-        """Drop the entries up to ``index``. Never beyond what is applied: the caller's duty.
+        """Drop the entries up to ``index``. The caller must ensure that they are applied.
 
-        Raises `Compacted` where they are dropped already, `Unavailable` beyond the log.
+        Raises `Compacted` if they are already dropped, `Unavailable` if ``index`` is beyond the
+        log.
         """
         place = index - self._offset
         if place < 1:

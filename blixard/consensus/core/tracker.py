@@ -1,4 +1,4 @@
-"""The configuration in force, and the leader's view of every node in it."""
+"""Tracks the current configuration and the leader's view of each node in it."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from blixard.consensus.core.quorum import VoteResult, joint_index, joint_vote
 
 
 class Tracker:
-    """A configuration with its nodes' progress, and the votes of an election.
+    """A configuration, the progress of its nodes and the votes of the current election.
 
-    Changed as a whole by `install`; what is asked on every message is prepared there.
-    ``progress`` is ordered by node id, and so is everything that goes over it.
+    `install` replaces the configuration and precomputes the values needed for every message.
+    ``progress`` is ordered by node ID, so iteration over it is deterministic.
     """
 
     __slots__ = (
@@ -39,12 +39,12 @@ class Tracker:
         self.install(ConfState(), {})
 
     def new_progress(self, next_index: int, *, learner: bool) -> Progress:
-        """The view of a node that was not there before."""
+        """Return the initial progress for a newly added node."""
         inflights = Inflights(self._max_inflight_messages, self._max_inflight_bytes)
         return Progress(next_index, inflights, learner=learner)
 
     def install(self, conf_state: ConfState, progress: dict[int, Progress]) -> None:
-        """Put a configuration into force; ``progress`` has each of its nodes."""
+        """Make a configuration current. ``progress`` must contain each of its nodes."""
         self.conf_state = conf_state
         self.progress = dict(sorted(progress.items()))
         self.own = self.progress.get(self.own_id)
@@ -55,34 +55,34 @@ class Tracker:
 
     @property
     def joint(self) -> bool:
-        """Whether two majorities have to agree."""
+        """Whether the configuration is joint, so that a quorum needs two majorities."""
         return bool(self.conf_state.voters_outgoing)
 
     @property
     def alone(self) -> bool:
-        """Whether this node is the only voter, and so a quorum."""
+        """Whether this node is the only voter and therefore forms a quorum."""
         return self.conf_state.voters == (self.own_id,) and not self.joint
 
     def committed(self) -> int:
-        """The highest index that a quorum's logs have reached."""
+        """Return the highest index that a quorum has stored."""
         return joint_index(
             [progress.match for progress in self._incoming_progress],
             [progress.match for progress in self._outgoing_progress],
         )
 
     def agreed(self, numbers: dict[int, int]) -> int:
-        """The highest number that a quorum has reached, of a growing one for each node."""
+        """Return the highest number reached by a quorum, given an increasing number per node."""
         return joint_index(
             [numbers.get(voter, 0) for voter in self.conf_state.voters],
             [numbers.get(voter, 0) for voter in self.conf_state.voters_outgoing],
         )
 
     def result(self) -> VoteResult:
-        """How the election stands."""
+        """Return the current result of the election."""
         return self._vote(self.votes)
 
     def quorum_active(self) -> bool:
-        """Whether a quorum was heard since it was last asked."""
+        """Return whether a quorum has responded since the last quorum check."""
         return self._vote(self._heard(self.voter_ids)) is VoteResult.WON
 
     def _heard(self, nodes: Iterable[int]) -> dict[int, bool]:
