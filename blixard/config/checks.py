@@ -38,9 +38,9 @@ def clashes(settings: Settings) -> Iterator[Clash]:
         "transport.grpc.bind_address": grpc.bind_address,
         "p2p.bind_address": settings.p2p.bind_address,
     }
-    # skip the default: its port may
+    # Skip the default migration address: a configuration older than that setting may already use
+    # its port for another listener.
     if settings.migration.bind_address != Migration().bind_address:
-        # predate this setting
         listeners["migration.bind_address"] = settings.migration.bind_address
     for (key, address), (other, taken) in combinations(listeners.items(), 2):
         if _same_port(address, taken):
