@@ -1,4 +1,4 @@
-"""Where an etcd is, and what lets us in."""
+"""Defines the endpoints and credentials for connecting to etcd."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Access:
-    """`endpoints` are URLs; those with https use the files. Each file is read when it is needed, so
-    that it can be renewed. Without `ca_file` the host's trusted certificates count."""
+    """The endpoint URLs and credentials of an etcd.
+
+    The certificate files apply to https endpoints. Files are read on demand so that they can be
+    renewed. Without `ca_file`, the host's trusted certificates are used.
+    """
 
     endpoints: tuple[str, ...]
     ca_file: Path | None = None

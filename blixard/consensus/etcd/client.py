@@ -1,4 +1,4 @@
-"""etcd's calls as the engine needs them, and its patience with an etcd that is away."""
+"""Provides the etcd operations that the engine needs, with retries during an etcd outage."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ _log = structlog.get_logger(__name__)
 
 
 class EtcdClient:
-    """For one event loop.
+    """An etcd client. Must be used from a single event loop.
 
-    `patience`, while it is a number, makes `persist` give up: after so many seconds of silence, or
-    at a refusal.
+    While `patience` is not None, `persist` gives up after that many seconds without a response, or
+    as soon as etcd rejects a call.
     """
 
     def __init__(self, access: Access, *, outage_seconds: float) -> None:
@@ -47,39 +47,42 @@ class EtcdClient:
 
     @property
     def away(self) -> str:
-        """Why new work is to be refused: for how long etcd has not answered. Empty: it does."""
+        """A description of an outage longer than `outage_seconds`, or '' if there is none."""
         if self.silent_seconds <= self._outage_seconds:
             return ""
         return f"etcd has not answered for {self.silent_seconds:.0f} s: {self._complaint}"
 
     def unavailable(self) -> BlixardError:
-        """`away`, as what a caller is told whose command is surely not in the log."""
+        """Return `away` as the error for a caller whose command is definitely not in the log."""
         return BlixardError(Code.UNAVAILABLE, self.away, retry_after=1.0)
 
     @property
     def silent_seconds(self) -> float:
-        """For how long every call has failed."""
+        """The number of seconds for which every call has failed."""
         return time.monotonic() - self._failing_since if self._failures else 0.0
 
     async def get(self, key: bytes, end: bytes = b"", *, limit: int = 0, at: int = 0) -> m.Found:
-        """Read what is there now, or was there at the revision `at`."""
+        """Read a key or a range, at the current revision or at revision `at`."""
         request = m.RangeRequest(key=key, range_end=end, limit=limit, revision=at)
         return m.found(await self._call("KV/Range", request))
 
     async def commit(
         self, conditions: Iterable[Any], then: Iterable[Any], otherwise: Iterable[Any] = ()
     ) -> m.Outcome:
-        """One transaction."""
+        """Execute one transaction."""
         request = m.transaction(conditions, then, otherwise)
         return m.outcome(await self._call("KV/Txn", request))
 
     async def grant(self, seconds: int) -> int:
-        """A new lease."""
+        """Create a lease and return its ID."""
         reply = await self._call("Lease/LeaseGrant", m.LeaseGrantRequest(ttl=seconds))
         return int(reply.id)
 
     async def renew(self, lease: int) -> None:
-        """Let the lease begin anew. :raises LeaseLost: too late."""
+        """Renew a lease.
+
+        :raises LeaseLost: if the lease has already expired.
+        """
         request = m.LeaseKeepAliveRequest(id=lease)
         replies = self._connection.converse("Lease/LeaseKeepAlive", request, seconds=5.0)
         async with aclosing(replies):
@@ -89,15 +92,17 @@ class EtcdClient:
             raise LeaseLost("the lease has ended")
 
     async def revoke(self, lease: int) -> None:
-        """End a lease, and every key that lives with it."""
+        """Revoke a lease, which deletes all keys attached to it."""
         with suppress(LeaseLost):
             await self._call("Lease/LeaseRevoke", m.LeaseRevokeRequest(id=lease))
 
     async def watch(
         self, key: bytes, end: bytes, *, after: int, removals: bool
     ) -> AsyncGenerator[tuple[tuple[m.Item, bool], ...], None]:
-        """What changes in a range after the revision `after`, in order: keys, and whether each is
-        there. Never ends but by failing."""
+        """Yield the changes in a range after revision `after`, in order, until the watch fails.
+
+        Each change is an item and a flag that is False if the key was deleted.
+        """
         filters = () if removals else ("NODELETE",)
         request = m.WatchRequest(
             create_request={
@@ -116,7 +121,7 @@ class EtcdClient:
                     yield tuple((m.item(event.kv), event.type == 0) for event in reply.events)
 
     async def views(self, prefix: bytes) -> AsyncGenerator[Mapping[bytes, m.Item], None]:
-        """What is below a prefix: now, and each time it has changed. Bears every outage."""
+        """Yield the keys under a prefix, now and after each change. Retries through outages."""
         end = m.prefix_end(prefix)
         while True:
             try:
@@ -126,8 +131,8 @@ class EtcdClient:
                 changes = self.watch(prefix, end, after=found.revision, removals=True)
                 async with aclosing(changes):
                     async for events in changes:
-                        for item, there in events:
-                            if there:
+                        for item, exists in events:
+                            if exists:
                                 view[item.key] = item
                             else:
                                 view.pop(item.key, None)
@@ -136,8 +141,9 @@ class EtcdClient:
                 await self.pause(error)
 
     async def ask(self, call: Callable[[], Awaitable[T]]) -> T:
-        """The result of a call that may be made more than once, as long as etcd is not away for
-        longer than `outage_seconds`. :raises EtcdError: its refusal, or that there is no answer.
+        """Return the result of an idempotent call, retrying for up to `outage_seconds`.
+
+        :raises EtcdError: if etcd rejects the call or does not respond in time.
         """
         while True:
             try:
@@ -148,10 +154,10 @@ class EtcdClient:
                 await self.pause(error)
 
     async def persist(self, call: Callable[[], Awaitable[T]]) -> T:
-        """The result of a call that may be made more than once, however long it takes.
+        """Return the result of an idempotent call, retrying indefinitely.
 
-        :raises LeaseLost, Compacted: as the call.
-        :raises BlixardError: what stands in the way of the first start.
+        :raises LeaseLost, Compacted: if the call raises them.
+        :raises BlixardError: instead of retrying further, while `patience` is set during startup.
         """
         while True:
             try:
@@ -162,17 +168,20 @@ class EtcdClient:
                 await self.pause(error)
 
     async def pause(self, error: EtcdError) -> None:
-        """Wait before the next attempt. :raises BlixardError: see `persist`."""
+        """Wait before the next attempt.
+
+        :raises BlixardError: see `persist`.
+        """
         if self.patience is not None:
             self._judge(error, self.patience)
         if isinstance(error, Refused) and not isinstance(error, Compacted):
             self._complain(error)
-            await asyncio.sleep(_PAUSE_SECONDS[-1])  # somebody has to change something first
+            await asyncio.sleep(_PAUSE_SECONDS[-1])  # an operator has to fix the cause first
         else:
             await asyncio.sleep(_PAUSE_SECONDS[min(self._failures, len(_PAUSE_SECONDS) - 1)])
 
     async def close(self) -> None:
-        """End the connection; no call is under way."""
+        """Close the connection. No call may be in progress."""
         await self._connection.close()
 
     async def _call(self, method: str, request: Any) -> Any:
@@ -192,7 +201,7 @@ class EtcdClient:
         self._complaint = str(error)
 
     def _complain(self, error: Refused) -> None:
-        """Log a refusal once, not at each attempt."""
+        """Log a rejection once instead of on every attempt."""
         if str(error) != self._complaint:
             _log.error("etcd refuses", reason=str(error))
         self._complaint = str(error)

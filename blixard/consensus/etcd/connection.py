@@ -1,6 +1,7 @@
-"""Calls to etcd over gRPC: one endpoint at a time, the next one when it fails, and signed in.
+"""Makes authenticated gRPC calls to etcd, switching to the next endpoint when one fails.
 
-The one module outside the gRPC wire that imports grpc: etcd speaks nothing else as well.
+This is the only module outside the gRPC transport that imports grpc, because gRPC is the API that
+etcd supports best.
 """
 
 from __future__ import annotations
@@ -23,13 +24,13 @@ _OPTIONS = (
     ("grpc.enable_retries", 0),
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
-    # A member that restarts is found again within a second, not within two minutes.
+    # Reconnect to a restarted etcd member within a second instead of up to two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # Whatever its name says: how long one attempt may take.
+    # Despite its name, this option is the timeout of one connection attempt.
     ("grpc.min_reconnect_backoff_ms", 5000),
-    # A watch that is silent for hours must notice that its connection was cut. etcd takes pings
-    # every 5 s at most.
+    # Keepalives let a watch that is idle for hours detect a broken connection. etcd accepts at most
+    # one ping every 5 s.
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5000),
     ("grpc.http2.max_pings_without_data", 0),
@@ -41,7 +42,7 @@ _SIGNED_OUT = ("invalid auth token", "auth store is old", "user name is empty")
 
 
 class _Channel:
-    """A gRPC channel to one endpoint, with the files it was made from."""
+    """A gRPC channel to one endpoint, and the TLS file contents that it was created with."""
 
     def __init__(self, endpoint: str, files: tuple[bytes | None, ...]) -> None:
         self.files = files
@@ -55,7 +56,7 @@ class _Channel:
 
 
 class Connection:
-    """For one event loop. Every failure of a call is an `EtcdError`."""
+    """A connection to etcd for a single event loop. Every failed call raises an `EtcdError`."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -67,11 +68,11 @@ class Connection:
 
     @property
     def endpoint(self) -> str:
-        """The one in use."""
+        """The endpoint currently in use."""
         return self._access.endpoints[self._at]
 
     async def call(self, method: str, request: Any, *, seconds: float = _CALL_SECONDS) -> Any:
-        """Ask once; the next call goes to the next endpoint where this one did not answer."""
+        """Make one unary call. If the endpoint does not respond, the next call uses another."""
         while True:
             token = await self._signed_in()
             at = self._at
@@ -89,7 +90,7 @@ class Connection:
     async def converse(
         self, method: str, request: Any, *, seconds: float | None = None
     ) -> AsyncGenerator[Any, None]:
-        """Open a stream with one request and give what comes; it never ends but by failing."""
+        """Open a stream with one request and yield the responses until the stream fails."""
         token = await self._signed_in()
         at = self._at
         stub = self._channel().grpc.stream_stream(
@@ -97,7 +98,7 @@ class Connection:
             request_serializer=type(request).SerializeToString,
             response_deserializer=REPLIES[method].FromString,
         )
-        # A member that has lost its cluster would stay silent, not knowing what it misses.
+        # Without hasleader, a partitioned etcd member would keep the stream open but silent.
         call = stub(timeout=seconds, metadata=(*_metadata(token), ("hasleader", "true")))
         try:
             await call.write(request)
@@ -107,20 +108,21 @@ class Connection:
         except grpc.aio.AioRpcError as error:
             self._signed_out(error, token)
             raise self._failure(error, at) from error
-        except asyncio.InvalidStateError as error:  # it ended before the request was written
+        # the stream ended before the request was written
+        except asyncio.InvalidStateError as error:
             self._leave(at)
             raise Uncertain(f"etcd at {self.endpoint} refused the stream") from error
         finally:
             call.cancel()
 
     async def close(self) -> None:
-        """End every connection; no call is under way."""
+        """Close all channels. No call may be in progress."""
         for channel in (*self._channels.values(), *self._retired):
             await channel.grpc.close()
         self._channels, self._retired = {}, []
 
     def _channel(self) -> _Channel:
-        """The current endpoint's channel, made anew where its certificates have changed."""
+        """Return the current endpoint's channel, creating it from the current files if needed."""
         channel = self._channels.get(self._at)
         if channel is None:
             channel = self._channels[self._at] = _Channel(self.endpoint, self._files())
@@ -131,18 +133,18 @@ class Connection:
         return tuple(_read(path) for path in (access.ca_file, access.cert_file, access.key_file))
 
     def _leave(self, at: int) -> None:
-        """The endpoint `at` does not answer: take the next, unless somebody has done so."""
+        """Switch from the failed endpoint `at` to the next, unless another call already did."""
         if at != self._at:
             return
         if at in self._channels and self._files_changed(self._channels[at]):
-            # Others may still use it: a channel that is closed cancels them.
+            # Do not close the channel yet, because that would cancel calls that still use it.
             self._retired.append(self._channels.pop(at))
         self._at = (at + 1) % len(self._access.endpoints)
 
     def _files_changed(self, channel: _Channel) -> bool:
         try:
             return channel.files != self._files()
-        except Refused:  # in the middle of being replaced
+        except Refused:  # a file is being replaced
             return False
 
     def _failure(self, error: Any, at: int) -> EtcdError:
@@ -152,7 +154,7 @@ class Connection:
         return failure
 
     async def _signed_in(self) -> str:
-        """The token that stands for user and password; they tend to be slow to check."""
+        """Return the auth token, which is cached because password checks are slow."""
         if not self._access.user:
             return ""
         async with self._signing_in:
@@ -176,7 +178,7 @@ class Connection:
         return str(reply.token)
 
     def _signed_out(self, error: Any, token: str) -> bool:
-        """Whether the token has run out; the next call draws another one."""
+        """Return whether the auth token has expired. If so, the next call requests a new token."""
         if not token or not any(words in str(error.details()) for words in _SIGNED_OUT):
             return False
         if self._token == token:
@@ -189,7 +191,10 @@ def _metadata(token: str) -> tuple[tuple[str, str], ...]:
 
 
 def _password(path: Path | None) -> str:
-    """:raises Refused: when its file cannot be read."""
+    """Return the password in the file.
+
+    :raises Refused: if the file cannot be read.
+    """
     try:
         return decode(_read(path) or b"").rstrip("\r\n")
     except NotText as error:
@@ -197,7 +202,10 @@ def _password(path: Path | None) -> str:
 
 
 def _read(path: Path | None) -> bytes | None:
-    """A small local file. :raises Refused: when it cannot be read."""
+    """Return the content of a small local file.
+
+    :raises Refused: if the file cannot be read.
+    """
     if path is None:
         return None
     try:
@@ -207,7 +215,7 @@ def _read(path: Path | None) -> bytes | None:
 
 
 def _translate(error: Any, endpoint: str) -> EtcdError:
-    """What a status says of the call's outcome. `details` alone tells some of them apart."""
+    """Convert a gRPC error to an `EtcdError`. Some cases differ only in the `details` text."""
     status, details = error.code(), str(error.details()).removeprefix("etcdserver: ")
     text = f"etcd at {endpoint}: {details}"
     if status is _Status.NOT_FOUND and "lease" in details:
@@ -225,7 +233,7 @@ def _translate(error: Any, endpoint: str) -> EtcdError:
         _Status.PERMISSION_DENIED,
         _Status.UNAUTHENTICATED,
         _Status.INVALID_ARGUMENT,
-        _Status.FAILED_PRECONDITION,  # a user is given where etcd has no authentication
+        _Status.FAILED_PRECONDITION,  # a user is configured, but etcd has authentication disabled
         _Status.UNIMPLEMENTED,
     ):
         return Refused(text)

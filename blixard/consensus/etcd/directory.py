@@ -1,4 +1,4 @@
-"""The little that a node keeps on its own disk while its log is in etcd: who it is."""
+"""Manages the data directory of a node whose log is in etcd. It holds only the node's identity."""
 
 from __future__ import annotations
 
@@ -9,21 +9,24 @@ from blixard.consensus.storage.raft.identity import Identity, read_identity, wri
 from blixard.consensus.storage.raft.layout import unusable
 from blixard.consensus.storage.syncing import make_directory
 
-_NO_LOG = 0  # there is none beside it whose files could be mixed up
+_NO_LOG = 0  # placeholder log ID: there are no local log files to match
 
 
 def create(directory: Path, identity: Identity) -> None:
-    """Make the directory a member's. Blocking. :raises BlixardError: as `hold`."""
+    """Write the node's identity to the directory. Blocking.
+
+    :raises BlixardError: as for `hold`.
+    """
     with unusable(directory):
         make_directory(directory)
         write_identity(directory, identity, _NO_LOG)
 
 
 def hold(directory: Path) -> tuple[DirectoryLock, Identity | None]:
-    """Lock the directory, made when missing, and say whose it is. Blocking.
+    """Lock the directory, creating it if needed, and return the lock and identity. Blocking.
 
-    :raises BlixardError: FAILED_PRECONDITION when it is in use or cannot be used, INTERNAL when it
-        is damaged.
+    :raises BlixardError: FAILED_PRECONDITION if the directory is in use or unusable, INTERNAL if
+        the identity file is corrupt.
     """
     with unusable(directory):
         make_directory(directory)

@@ -1,4 +1,4 @@
-"""The consensus engine over an etcd that somebody else runs."""
+"""Implements `Consensus` on top of an externally operated etcd."""
 
 from __future__ import annotations
 
@@ -40,8 +40,10 @@ def _alone(number: int) -> ConfState:
 
 
 class EtcdEngine:
-    """`Consensus`, `Inbox` and `Membership` of a node whose log is in etcd. For one event loop,
-    started once."""
+    """Implements `Consensus`, `Inbox` and `Membership` for a node whose log is in etcd.
+
+    Must be used from a single event loop and can be started only once.
+    """
 
     def __init__(
         self,
@@ -58,21 +60,22 @@ class EtcdEngine:
         on_fatal: OnFatal = exit_process,
         before_snapshot: Callable[[int], None] = lambda index: None,
     ) -> None:
-        """
-        :param directory: the node's own, made when missing; one process at a time.
-        :param machine: the state, empty; `start` fills it.
-        :param member: name of this node, which no other node has.
-        :param prefix: where in etcd the log is. Nodes with the same prefix are one cluster.
-        :param founder: draws who this node is when it begins a new log. Blocking; raises a
-            BlixardError where it must not begin one.
-        :param configuration: who belongs to the cluster by the applied state, given this node's
-            number. Its voters can lead.
-        :param name_of: the name of a member by its number.
-        :param on_fatal: ends the process. When it returns, as in a test, the engine is halted:
-            nothing more is applied or acknowledged.
-        :param before_snapshot: blocking, in a thread: makes durable what others derived from
-            the entries up to an index, before a snapshot of this node takes these out of the log.
-            An OSError keeps the log as it is.
+        """Create an engine that is not yet started.
+
+        :param directory: the node's data directory, created if missing and locked while in use.
+        :param machine: an empty state machine, which `start` fills.
+        :param member: the unique name of this node.
+        :param prefix: the key prefix of the log in etcd. Nodes with the same prefix form a cluster.
+        :param founder: generates this node's identity when it starts a new log. Blocking. Raises a
+            BlixardError if the node must not start a new log.
+        :param configuration: given this node's ID, returns the cluster's members according to the
+            applied state. Only its voters can become the leader.
+        :param name_of: returns the name of a member, given its ID.
+        :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
+            applies and acknowledges nothing more.
+        :param before_snapshot: makes data derived from the entries up to an index durable before
+            this node's snapshot removes those entries from the log. Runs in a thread and may block.
+            If it raises OSError, the log is not compacted.
         """
         self._directory = directory
         self._founder = founder
@@ -100,8 +103,11 @@ class EtcdEngine:
         )
 
     async def start(self) -> None:
-        """See `Consensus.start`. Raises also UNAVAILABLE when etcd does not answer, and
-        FAILED_PRECONDITION when it refuses this node or has another cluster's log."""
+        """See `Consensus.start`.
+
+        Also raises UNAVAILABLE if etcd does not respond, and FAILED_PRECONDITION if etcd rejects
+        this node or holds the log of another cluster.
+        """
         if self._phase is not Phase.NEW:
             raise self._not_serving(Code.FAILED_PRECONDITION)
         self._phase = Phase.STARTING
@@ -123,7 +129,7 @@ class EtcdEngine:
         self._member.begin()
 
     async def stop(self) -> None:
-        """See `Consensus.stop`. May be called again, also after a cancelled call."""
+        """See `Consensus.stop`. May be called again, including after a cancelled call."""
         if self._phase is Phase.SERVING:
             self._phase = Phase.STOPPING
         if self._phase is Phase.STOPPING and self._member is not None:
@@ -143,7 +149,7 @@ class EtcdEngine:
             self._phase = Phase.STOPPED
 
     def _halt(self, cause: BaseException) -> None:
-        """End the process; what follows happens only when `on_fatal` returns."""
+        """Terminate the process, or leave the engine halted if `on_fatal` returns."""
         if self._phase in (Phase.HALTED, Phase.STOPPED):
             return
         while isinstance(cause, BaseExceptionGroup):
@@ -199,7 +205,7 @@ class EtcdEngine:
 
     @property
     def identity(self) -> Identity:
-        """Which member of which cluster this is; known once it has started."""
+        """The cluster ID and node ID of this node. Available once the engine has started."""
         return self._serving().identity
 
     # `Membership` and `Inbox`, see `EtcdMembership`.
@@ -217,34 +223,34 @@ class EtcdEngine:
         return self._serving().membership.following()
 
     async def change(self, change: ConfChange) -> ConfState:
-        """Raises UNSUPPORTED: the members of etcd are managed by who runs it."""
+        """Raise UNSUPPORTED, because etcd's operator manages the members of etcd."""
         raise unsupported("has no members to change")
 
     async def transfer(self, to: int) -> None:
-        """Raises UNSUPPORTED, as `change`."""
+        """Raise UNSUPPORTED, because etcd's operator manages the leadership of etcd."""
         raise unsupported("has no leader to choose")
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """From a node that is set up for another engine: it is not heard."""
+        """Ignore Raft messages, which can only come from a node configured for another engine."""
 
     def unreachable(self, node: int) -> None:
-        """Nothing was sent."""
+        """Do nothing, because this engine sends no Raft messages."""
 
     async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
-        """Raises UNSUPPORTED: members get snapshots from etcd."""
+        """Raise UNSUPPORTED, because nodes get snapshots from etcd."""
         raise unsupported("takes no snapshots from members")
 
     async def place(self, payloads: Sequence[bytes]) -> Placed:
-        """Raises UNSUPPORTED: members offer their commands in etcd."""
+        """Raise UNSUPPORTED, because nodes submit their commands through etcd."""
         raise unsupported("takes no commands from members")
 
     def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Raises UNSUPPORTED: every node reads the log in etcd."""
+        """Raise UNSUPPORTED, because every node reads the log from etcd."""
         raise unsupported("has no agents")
 
     @property
     def trouble(self) -> str:
-        """See `RaftEngine.trouble`: here no node is an agent."""
+        """Always '', because this engine has no agents. See `RaftEngine.trouble`."""
         return ""
 
     def _serving(self) -> Member:

@@ -1,29 +1,31 @@
-"""How a call to etcd fails, named by what is known of its outcome."""
+"""Defines the errors of etcd calls, classified by what is known about the call's outcome."""
 
 from __future__ import annotations
 
 
 class EtcdError(Exception):
-    """A call to etcd failed; the text is for a person."""
+    """A call to etcd failed. The message is human-readable."""
 
 
 class Uncertain(EtcdError):
-    """No answer, or none that says whether the call was carried out. Ask again."""
+    """There was no response, or none that shows whether the call took effect. Retry the call."""
 
 
 class Refused(EtcdError):
-    """The call was not carried out, and would be refused again until somebody changes something."""
+    """etcd rejected the call and will reject it again until the cause is fixed."""
 
 
 class LeaseLost(Refused):
-    """The lease has ended, and with it every key that lived with it."""
+    """The lease has expired, and all keys attached to it have been deleted."""
 
 
 class Compacted(Refused):
-    """etcd has forgotten the history that was asked for; what is true now can still be read."""
+    """etcd has compacted the requested revision. The current state can still be read."""
 
 
 class Full(Refused):
-    """etcd's database has reached its quota. The write that reached it may have been carried out:
-    etcd checks once more as it applies it, and then only changes its answer.
+    """etcd's database has reached its quota.
+
+    The write that reached the quota may still have taken effect: etcd checks the quota again when
+    applying a write, but then only changes the response.
     """

@@ -1,4 +1,4 @@
-"""From the log in etcd to the state machine."""
+"""Watches the log in etcd and applies its entries to the state machine."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from blixard.consensus.etcd.outbox import Outbox
 from blixard.consensus.ports import StateMachine
 from blixard.model.errors import BlixardError, Code
 
-_PAGE_KEYS = 16  # of at most 1 MiB each
+_PAGE_KEYS = 16  # each value is at most 1 MiB
 
 _log = structlog.get_logger(__name__)
 
 
 class Follower:
-    """Applies each entry once, in order, and answers those who proposed it here.
+    """Applies each entry once, in order, and passes the results to local proposers.
 
-    Every BlixardError that it raises is a reason to halt: a defect, or a log that is not the one
-    which was followed.
+    Every BlixardError from this class is fatal. It indicates a bug, or that the log in etcd is no
+    longer the log that this node has been applying.
     """
 
     def __init__(
@@ -43,8 +43,9 @@ class Follower:
         applied: Watermark,
         on_applied: Callable[[int, int], None],
     ) -> None:
-        """
-        :param on_applied: told how many entries were applied together, and their payload bytes.
+        """Create a follower.
+
+        :param on_applied: called with the number and payload bytes of entries applied together.
         """
         self._client = client
         self._layout = layout
@@ -53,14 +54,14 @@ class Follower:
         self._outbox = outbox
         self._on_applied = on_applied
         self._applied = applied
-        self._revision = 0  # of etcd; the state here is what it was then
+        self._revision = 0  # the etcd revision that the local state reflects
 
     async def load(self) -> None:
-        """Bring the state to what is in etcd now, by the snapshot there if this is behind it."""
+        """Catch up with etcd, restoring its snapshot first if the local state is older."""
         while True:
             try:
                 await self._load()
-            except Compacted:  # etcd forgot the moment while we read it
+            except Compacted:  # etcd compacted the revision during the read
                 continue
             return
 
@@ -83,7 +84,7 @@ class Follower:
                 await self._client.pause(error)
 
     async def _check_history(self) -> None:
-        """An etcd that was put back to an earlier state would never tell a watch of it."""
+        """Fail if etcd was restored to an earlier revision, which a watch would not report."""
         now = (await self._client.get(self._layout.head)).revision
         if now < self._revision:
             raise _other_log(f"its revision went from {self._revision} back to {now}")
@@ -96,7 +97,7 @@ class Follower:
             )
         )
         now = found.revision
-        head, pointers, mark = (one.items for one in found.reads)
+        head, pointers, mark = (result.items for result in found.reads)
         last = read(head[0], int) if head else 0
         if last < self._applied.value:
             raise _other_log(f"it ends with entry {last}, and {self._applied.value} was applied")
@@ -135,7 +136,7 @@ class Follower:
         _log.info("restored a snapshot", index=pointer.index, bytes=len(data))
 
     async def _replay(self, last: int, at: int) -> None:
-        """Apply what follows the state, up to the entry `last`."""
+        """Apply the entries after the applied index, up to the entry `last`."""
         end = m.prefix_end(self._layout.log)
         while self._applied.value < last:
             start = self._layout.entries(self._applied.value + 1)
@@ -149,10 +150,10 @@ class Follower:
                 )
             for item in found.items:
                 self._take(item)
-                await asyncio.sleep(0)  # the rest of the process goes on meanwhile
+                await asyncio.sleep(0)  # let other tasks run
 
     def _take(self, item: m.Item) -> None:
-        """Apply what one append brought."""
+        """Apply the entries of one append."""
         parcels = unpack(item, tuple[Parcel, ...])
         last = self._layout.last_index(item.key)
         index = last - sum(len(parcel.payloads) for parcel in parcels)

@@ -1,4 +1,4 @@
-"""Whose log is under the prefix: a node follows that of its own cluster, or begins one."""
+"""Checks that the log under the etcd prefix belongs to this node's cluster, or starts a new log."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ async def find_log(
     known: Identity | None,
     founder: Callable[[], Identity],
 ) -> Identity:
-    """Who this node is, in the cluster whose log is there.
+    """Return this node's identity in the cluster that owns the log, creating the log if needed.
 
-    :param directory: the node's own, locked.
-    :param known: what it says, None where it is new.
+    :param directory: the node's data directory, which must be locked.
+    :param known: the identity stored in the directory, or None for a new node.
     :param founder: see `EtcdEngine`.
-    :raises BlixardError: FAILED_PRECONDITION where it is another cluster's log.
+    :raises BlixardError: FAILED_PRECONDITION if the log belongs to another cluster.
     """
     found = await client.persist(partial(client.get, layout.cluster))
     if not found.items:
-        drawn = await in_thread(founder)  # it refuses where there must be a log
+        generated = await in_thread(founder)  # raises if this node must not start a new log
         if known is None:
-            await in_thread(lambda: create(directory, drawn))
-            known = drawn
+            await in_thread(lambda: create(directory, generated))
+            known = generated
         mark = m.put(layout.cluster, write(known.cluster_id))
         begin = partial(client.commit, [m.unchanged(layout.cluster, 0)], [mark])
         await client.persist(begin)

@@ -1,15 +1,15 @@
-"""Where the engine keeps what in etcd, and how it is written.
+"""Defines the keys that the engine stores in etcd and the encoding of their values.
 
 ::
 
-    PREFIX/cluster             the id of the cluster whose log this is
+    PREFIX/cluster             the ID of the cluster that owns this log
     PREFIX/head                the index of the last entry; changes with each append
-    PREFIX/log/LAST            commands that were appended together, by their last index
-    PREFIX/live/appender       who appends; lives with its lease
-    PREFIX/live/nodes/NAME     who follows the log; lives with its lease
-    PREFIX/offers/NAME         commands that a node wants appended, or the mark that they were
-    PREFIX/snapshot            which snapshot counts
-    PREFIX/snapshot/ID/N       its pieces
+    PREFIX/log/LAST            commands appended together, keyed by their last index
+    PREFIX/live/appender       the elected appender; attached to its lease
+    PREFIX/live/nodes/NAME     a running node; attached to its lease
+    PREFIX/offers/NAME         a node's commands to append, or a marker that they were appended
+    PREFIX/snapshot            the pointer to the current snapshot
+    PREFIX/snapshot/ID/N       the pieces of a snapshot
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 class Layout:
-    """The keys below one prefix."""
+    """The keys under one prefix."""
 
     def __init__(self, prefix: str) -> None:
         root = prefix.rstrip("/").encode() + b"/"
@@ -40,31 +40,31 @@ class Layout:
         self.pieces = root + b"snapshot/"
 
     def entries(self, last: int) -> bytes:
-        """The key of the commands that end with the entry `last`; keys sort by it."""
+        """Return the key of the batch that ends with entry `last`. The keys sort by index."""
         return self.log + b"%020d" % last
 
     def last_index(self, key: bytes) -> int:
-        """The index that `entries` wrote."""
+        """Return the index encoded in a key from `entries`."""
         return int(key.removeprefix(self.log))
 
     def node(self, name: str) -> bytes:
-        """The key that says that a node follows."""
+        """Return the key that registers a running node."""
         return self.nodes + name.encode()
 
     def offer(self, name: str) -> bytes:
-        """The key by which a node's commands reach the appender."""
+        """Return the key through which a node passes its commands to the appender."""
         return self.offers + name.encode()
 
     def piece(self, snapshot: str, number: int) -> bytes:
-        """The key of a snapshot's piece."""
+        """Return the key of one piece of a snapshot."""
         return b"%s%s/%08d" % (self.pieces, snapshot.encode(), number)
 
 
 class Parcel(msgspec.Struct, frozen=True, array_like=True):
-    """Commands of one node that go into the log together.
+    """A batch of commands from one node that are appended to the log together.
 
-    `origin` is the run of its daemon, `number` counts that run's parcels. Without payloads it
-    marks the parcel as taken into the log.
+    `origin` identifies one run of the node's daemon, and `number` counts the parcels of that run. A
+    parcel without payloads is a marker that the parcel has been appended.
     """
 
     origin: str
@@ -73,7 +73,7 @@ class Parcel(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Presence(msgspec.Struct, frozen=True):
-    """Who runs under a node's name: the member's number, and where."""
+    """Identifies the process registered under a node name: its node ID, host and PID."""
 
     number: int
     host: str
@@ -81,7 +81,7 @@ class Presence(msgspec.Struct, frozen=True):
 
 
 class Pointer(msgspec.Struct, frozen=True):
-    """The snapshot that counts: the state after the entry `index`."""
+    """Identifies the current snapshot, which holds the state after the entry `index`."""
 
     id: str
     index: int
@@ -90,12 +90,15 @@ class Pointer(msgspec.Struct, frozen=True):
 
 
 def pack(record: Parcel | tuple[Parcel, ...]) -> bytes:
-    """Commands as a value of etcd."""
+    """Encode one or more parcels as an etcd value."""
     return msgspec.msgpack.encode(record)
 
 
 def unpack(item: Item, kind: type[T]) -> T:
-    """What `pack` wrote. :raises BlixardError: INTERNAL when it is something else."""
+    """Decode a value written by `pack`.
+
+    :raises BlixardError: INTERNAL if the value is malformed.
+    """
     try:
         return msgspec.msgpack.decode(item.value, type=kind)
     except msgspec.MsgspecError as error:
@@ -103,12 +106,15 @@ def unpack(item: Item, kind: type[T]) -> T:
 
 
 def write(record: Presence | Pointer | int | str) -> bytes:
-    """What people may want to read with etcdctl, as JSON."""
+    """Encode a value as JSON, so that operators can read it with etcdctl."""
     return msgspec.json.encode(record)
 
 
 def read(item: Item, kind: type[T]) -> T:
-    """What `write` wrote. :raises BlixardError: INTERNAL when it is something else."""
+    """Decode a value written by `write`.
+
+    :raises BlixardError: INTERNAL if the value is malformed.
+    """
     try:
         return msgspec.json.decode(item.value, type=kind)
     except msgspec.MsgspecError as error:

@@ -1,9 +1,11 @@
-"""The parts of a running engine, joined.
+"""Assembles the components of a running etcd engine and runs its three tasks.
 
-Three tasks drive it. One keeps this node's lease and stands for election (`presence`). One brings
-its proposals into the log, as the appender or by way of it (`sending`). One applies the log as etcd
-tells of it and answers the proposers (`following`); the appender, too, learns only so what came of
-its commands. Snapshots are made beside them.
+- `blixard.consensus.etcd.presence` renews this node's lease and campaigns to be the appender.
+- `blixard.consensus.etcd.sending` appends this node's proposals, or offers them to the appender.
+- `blixard.consensus.etcd.following` applies the log and passes results to the proposers. The
+  appender also gets the results of its commands this way.
+
+Snapshots are taken in separate tasks.
 """
 
 from __future__ import annotations
@@ -39,7 +41,10 @@ _log = structlog.get_logger(__name__)
 
 
 class Member:
-    """`recover`, `begin`, `finish`, `end`, in this order. Parameters are as `EtcdEngine`'s."""
+    """A running node. Call `recover`, `begin`, `finish` and `end` in this order.
+
+    See `EtcdEngine` for the parameters.
+    """
 
     def __init__(
         self,
@@ -95,12 +100,12 @@ class Member:
         )
 
     async def recover(self) -> None:
-        """Take this node's name, and bring the state to the end of the log."""
+        """Register this node's name and catch up with the end of the log."""
         await self._attendance.register()
         await self._follower.load()
 
     def begin(self) -> None:
-        """Take part from now on."""
+        """Start the background tasks."""
         works = {
             "presence": self._attendance.run(),
             "following": self._follower.run(),
@@ -112,7 +117,7 @@ class Member:
         ]
 
     async def finish(self) -> None:
-        """Wait for the outcome of what was accepted, for as long as the options say."""
+        """Wait up to `Options.stop_seconds` for the outcome of the accepted proposals."""
         try:
             async with asyncio.timeout(self._options.stop_seconds):
                 await self.outbox.drained.wait()
@@ -120,12 +125,12 @@ class Member:
             _log.error("etcd did not say in time what became of the last commands")
 
     def halt(self) -> None:
-        """Do nothing more; `end` comes later."""
+        """Cancel the background tasks. `end` must still be called."""
         for task in self._tasks:
             task.cancel()
 
     async def end(self) -> None:
-        """End the tasks, and give name and office back."""
+        """Stop the tasks, and release this node's name and the appender role."""
         self.halt()
         if self._tasks:
             await asyncio.wait(self._tasks)
@@ -133,16 +138,16 @@ class Member:
         await self._attendance.leave()
 
     def refuse(self, error: Callable[[], BlixardError]) -> None:
-        """Answer who still waits."""
+        """Fail all pending proposals."""
         self.outbox.refuse_queued(error)
         halted = error().code is Code.INTERNAL
         why = "the engine stopped before etcd said what became of the command"
         self.outbox.refuse_sent(error if halted else lambda: OutcomeUnknown(why))
 
     async def _send(self) -> None:
-        """Bring what has queued up into the log, one step after the other."""
+        """Send queued proposals to the log, one step at a time."""
         while True:
-            # Cleared before looking: whatever arrives while we work sets it again.
+            # Clear before checking for work, so that work arriving meanwhile sets the event again.
             self._work.clear()
             try:
                 if not await self._sender.step(self._attendance.office):

@@ -1,7 +1,7 @@
-"""The members of a log in etcd, as the rest of a cluster's life wants to see them.
+"""Provides the `Membership` view for a cluster whose log is in etcd.
 
-Who belongs to the cluster is its members table alone: there is no configuration of a log that has
-to be brought there. The appender leads.
+The members table in the replicated state is the only record of membership, so there is no Raft
+configuration to keep in step with it. The appender is reported as the leader.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from blixard.model.errors import BlixardError, Code
 
 
 class EtcdMembership:
-    """What `Membership` tells of a node whose log is in etcd.
+    """Implements the read methods of `Membership` for a node whose log is in etcd.
 
-    :param configuration: who belongs to the cluster, by the state that is applied.
+    :param configuration: returns the cluster's members according to the applied state.
     """
 
     def __init__(
@@ -29,7 +29,7 @@ class EtcdMembership:
         self._configuration = configuration
 
     def standing(self) -> Standing:
-        """See `Membership`. The log's end is as far as this node knows it."""
+        """See `Membership`. The commit index is reported as this node's applied index."""
         return Standing(
             node=self._attendance.number,
             leader=self._attendance.leader,
@@ -41,20 +41,20 @@ class EtcdMembership:
 
     async def standings(self) -> AsyncIterator[Standing]:
         """See `Membership`."""
-        seen = None
+        previous = None
         async for _ in self._attendance.moments.watch():
-            now = self.standing()
-            if seen is None or _told(now) != _told(seen):
-                seen = now
-                yield now
+            standing = self.standing()
+            if previous is None or _told(standing) != _told(previous):
+                previous = standing
+                yield standing
 
     def following(self) -> Mapping[int, Following]:
-        """See `Membership`. How far the others are, etcd does not say: who is there follows."""
+        """See `Membership`. etcd does not track progress, so every node counts as caught up."""
         if self._attendance.office is None:
             return {}
-        configuration, there = self._configuration(), self._attendance.numbers
+        configuration, registered = self._configuration(), self._attendance.numbers
         return {
-            number: Following(matched=self._applied.value, active=number in there)
+            number: Following(matched=self._applied.value, active=number in registered)
             for number in (*configuration.voters, *configuration.learners)
         }
 
@@ -64,7 +64,7 @@ def _told(standing: Standing) -> tuple[object, ...]:
 
 
 def unsupported(what: str) -> BlixardError:
-    """Why a call about the log's own members is refused."""
+    """Return the UNSUPPORTED error for a call that only applies to the Raft engine."""
     return BlixardError(
         Code.UNSUPPORTED,
         f"the log of this cluster is in etcd and {what} here: the members of etcd, and which of "

@@ -1,7 +1,7 @@
-"""Requests to etcd, and what its answers say, as plain values.
+"""Builds etcd requests and converts etcd responses to plain values.
 
-The message classes are made from ``descriptors.binpb`` (scripts/compile-schema): etcd's API is
-stable, and this engine needs a dozen of its messages.
+The message classes come from ``descriptors.binpb``, built by scripts/compile-schema. A local copy
+suffices because etcd's API is stable and this engine needs only about a dozen messages.
 """
 
 from __future__ import annotations
@@ -47,13 +47,13 @@ REPLIES = {
     "Lease/LeaseKeepAlive": _message("LeaseKeepAliveResponse"),
     "Auth/Authenticate": _message("AuthenticateResponse"),
 }
-"""The answer's class of each method used, by ``Service/Method``."""
+"""The response class of each method, keyed by ``Service/Method``."""
 
 _RequestOp, _Compare = _message("RequestOp"), _message("Compare")
 
 
 class Item(NamedTuple):
-    """A key as it was found. `revision` is the last change's, `created` the first one's."""
+    """A key and its value. `revision` is the mod revision and `created` the create revision."""
 
     key: bytes
     value: bytes
@@ -63,7 +63,7 @@ class Item(NamedTuple):
 
 
 class Found(NamedTuple):
-    """What a read found, as of `revision` of the whole store."""
+    """The result of a read at the store revision `revision`."""
 
     items: tuple[Item, ...]
     revision: int
@@ -71,7 +71,7 @@ class Found(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What came of a transaction: whether its conditions held, and what its reads found."""
+    """The result of a transaction: whether its conditions held, and the results of its reads."""
 
     held: bool
     revision: int
@@ -79,55 +79,55 @@ class Outcome(NamedTuple):
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin with `prefix`, which does not end in 0xff."""
+    """Return the range end for all keys starting with `prefix`, which must not end in 0xff."""
     return prefix[:-1] + bytes((prefix[-1] + 1,))
 
 
 def get(key: bytes, end: bytes = b"") -> Any:
-    """Read a key, or the keys from `key` to before `end`."""
+    """Return an operation that reads a key, or the range [key, end)."""
     return _RequestOp(request_range=RangeRequest(key=key, range_end=end))
 
 
 def put(key: bytes, value: bytes, *, lease: int = 0) -> Any:
-    """Write a key, which then lives as long as the lease."""
+    """Return an operation that writes a key, optionally attached to a lease."""
     return _RequestOp(request_put={"key": key, "value": value, "lease": lease})
 
 
 def delete(key: bytes, end: bytes) -> Any:
-    """Remove the keys from `key` to before `end`."""
+    """Return an operation that deletes the range [key, end)."""
     return _RequestOp(request_delete_range={"key": key, "range_end": end})
 
 
 def unchanged(key: bytes, revision: int) -> Any:
-    """On condition that a key's last change was at `revision`; 0: that it is not there."""
+    """Return the condition that a key was last modified at `revision` (0: the key is absent)."""
     return _Compare(target="MOD", key=key, mod_revision=revision)
 
 
 def still(key: bytes, created: int) -> Any:
-    """On condition that a key is the one that was made at `created`."""
+    """Return the condition that a key was created at revision `created`."""
     return _Compare(target="CREATE", key=key, create_revision=created)
 
 
 def transaction(
     conditions: Iterable[Any], then: Iterable[Any], otherwise: Iterable[Any] = ()
 ) -> Any:
-    """All of `then` where every condition holds, else all of `otherwise`."""
+    """Return a transaction that runs `then` if all conditions hold, and `otherwise` if not."""
     return TxnRequest(compare=conditions, success=then, failure=otherwise)
 
 
 def item(kv: Any) -> Item:
-    """A KeyValue as a plain value."""
+    """Convert a KeyValue to an `Item`."""
     return Item(kv.key, kv.value, kv.mod_revision, kv.create_revision, kv.lease)
 
 
 def found(reply: Any, revision: int = 0) -> Found:
-    """A RangeResponse as a plain value."""
+    """Convert a RangeResponse to a `Found`."""
     items = tuple(item(kv) for kv in reply.kvs)
     return Found(items, revision or reply.header.revision, reply.more)
 
 
 def outcome(reply: Any) -> Outcome:
-    """A TxnResponse as a plain value."""
+    """Convert a TxnResponse to an `Outcome`."""
     revision: int = reply.header.revision
-    reads = [one.response_range for one in reply.responses if one.WhichOneof("response")]
+    reads = [op.response_range for op in reply.responses if op.WhichOneof("response")]
     return Outcome(reply.succeeded, revision, tuple(found(read, revision) for read in reads))

@@ -1,4 +1,4 @@
-"""The limits of the engine on etcd."""
+"""Defines the limits and timeouts of the etcd engine."""
 
 from __future__ import annotations
 
@@ -7,40 +7,41 @@ from dataclasses import dataclass
 MIB = 1024 * 1024
 
 BATCH_BYTES_MAX = 960 * 1024
-"""Payload bytes in one value of etcd: with what frames them less than 1 MiB. etcd takes requests
-of 1.5 MiB by default."""
+"""Maximum payload bytes in one etcd value, which stays below 1 MiB including framing. By default
+etcd accepts requests of up to 1.5 MiB.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """Limits of memory and time; each is a bound, none a target."""
+    """Limits on memory and time. Each is an upper bound, not a target."""
 
     lease_seconds: int = 10
-    """How long etcd waits for a node that is silent before another one may append."""
+    """The lease TTL: how long the appender can be unreachable before another node takes over."""
 
     snapshot_entries: int = 10_000
-    """Entries since the last snapshot that make the next one due."""
+    """Number of entries since the last snapshot that triggers the next snapshot."""
 
     snapshot_bytes: int = 64 * MIB
-    """Payload bytes since the last snapshot that make the next one due."""
+    """Payload bytes since the last snapshot that trigger the next snapshot."""
 
     piece_bytes: int = MIB
-    """Bytes of a snapshot in one value of etcd."""
+    """Maximum bytes of a snapshot in one etcd value."""
 
     queue_entries: int = 8_192
-    """Proposals that may wait for etcd; beyond it they are refused."""
+    """Maximum number of proposals waiting for etcd. Further proposals are rejected."""
 
     queue_bytes: int = 64 * MIB
-    """Payload bytes that may wait for etcd."""
+    """Maximum payload bytes waiting for etcd."""
 
     batch_entries: int = 512
-    """Entries written together, and applied without a pause of the event loop."""
+    """Maximum number of entries written together, and applied without yielding to the loop."""
 
     start_seconds: float = 60.0
-    """How long `start` waits for an etcd that does not answer."""
+    """How long `start` waits for an unresponsive etcd."""
 
     outage_seconds: float = 10.0
-    """How long etcd may be silent before new proposals and reads are refused."""
+    """How long etcd may be unresponsive before new proposals and reads are rejected."""
 
     stop_seconds: float = 30.0
-    """How long `stop` waits for the outcome of what was accepted."""
+    """How long `stop` waits for the outcome of the accepted proposals."""

@@ -1,9 +1,9 @@
-"""This node's proposals: those that wait, and those whose way into the log is not over.
+"""Tracks this node's proposals from submission until their entries are applied.
 
-They go in parcels, one after the other. A key of the node's own in etcd (its offer) shows how far
-the last one got: it is there, untouched; or it was taken into the log. Whoever appends a parcel
-changes that key in the same transaction, and every step is on condition of the key's last change.
-So no parcel gets into the log twice, however often a step is repeated, and by whomever.
+Proposals are sent in batches (parcels), one parcel at a time. Each node has an offer key in etcd,
+which holds either its latest parcel or a marker that the parcel has been appended. The appender
+writes that marker in the same transaction as the append, and every step is conditional on the key's
+mod revision. A parcel is therefore never appended twice, even if any node repeats a step.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ _RETRY_AFTER_SECONDS = 0.1
 
 class _Proposal(NamedTuple):
     payload: bytes
-    result: asyncio.Future[object]  # done already when the proposer was cancelled
+    result: asyncio.Future[object]  # already done if the proposer was cancelled
 
 
 @dataclass(slots=True)
 class _Sent:
-    """A parcel's proposals, and the revision at which it got into the log; 0: not known to be."""
+    """A parcel's proposals, and the revision at which it was appended (0 if not known to be)."""
 
     proposals: list[_Proposal]
     revision: int = 0
 
 
 class Outbox:
-    """For one event loop.
+    """The pending proposals of this node. Must be used from a single event loop.
 
-    `revision` is that of the last known change of this node's key; `offered` says that the current
-    parcel lies there.
+    `revision` is the last known mod revision of this node's offer key. `offered` is true while the
+    current parcel is stored in that key.
 
     :param wake: called when there may be something to send.
     """
@@ -55,16 +55,16 @@ class Outbox:
         self._options = options
         self._queue: deque[_Proposal] = deque()
         self._queued_bytes = 0
-        self._sent: dict[int, _Sent] = {}  # without an answer, by the parcel's number
+        self._sent: dict[int, _Sent] = {}  # parcels awaiting results, by parcel number
         self._number = 0
         self._current: Parcel | None = None
         self._passed = 0
 
     def put(self, payload: bytes) -> asyncio.Future[object]:
-        """Queue a command; the future gets its result.
+        """Queue a command and return a future for its result.
 
-        :raises BlixardError: INVALID_ARGUMENT for a payload that is empty or over the limit,
-            UNAVAILABLE when full.
+        :raises BlixardError: INVALID_ARGUMENT for an empty or oversized payload, UNAVAILABLE if the
+            queue is full.
         """
         if not payload:
             raise invalid("payload", "an empty command says nothing")
@@ -92,7 +92,7 @@ class Outbox:
         return proposal.result
 
     def current(self) -> Parcel | None:
-        """What is to get into the log next: the same parcel until it has."""
+        """Return the parcel to append next. It stays the same until it is appended or rejected."""
         if self._current is None and self._queue:
             batch = self._take_batch()
             self._number += 1
@@ -102,13 +102,13 @@ class Outbox:
         return self._current
 
     def learn(self, found: Sequence[Item]) -> None:
-        """Take in what this node's key says now."""
+        """Update the state from a read of this node's offer key."""
         if not found:
             self.revision, self.offered = 0, False
             return
         (item,) = found
         if item.revision < self.revision:
-            return  # read before the log told of a later change
+            return  # stale read: the log has already shown a later change
         mark = unpack(item, Parcel)
         if mark.origin == self.origin and not mark.payloads:
             self.taken(mark.number, item.revision)
@@ -117,23 +117,23 @@ class Outbox:
         self.offered = mark.origin == self.origin
 
     def lies(self, revision: int) -> None:
-        """The current parcel was laid into the key at `revision`, unless it is gone already."""
+        """Record that the current parcel was offered at `revision`, unless that is outdated."""
         if revision > self.revision:
             self.revision, self.offered = revision, True
 
     def taken(self, number: int, revision: int) -> None:
-        """A parcel got into the log at `revision`, which was also the key's last change."""
+        """Record that a parcel was appended, and the offer key updated, at `revision`."""
         if revision > self.revision:
             self.revision, self.offered = revision, False
         if self._current is not None and self._current.number == number:
             self._current = None
-            self._wake()  # for the next one
+            self._wake()  # the next parcel can be sent
         if number in self._sent:
             self._sent[number].revision = revision
             self._give_up_lost()
 
     def answer(self, number: int, results: Sequence[object], revision: int) -> None:
-        """The parcel's entries were applied here, with these results."""
+        """Pass the results of a parcel's applied entries to their proposers."""
         if (sent := self._sent.pop(number, None)) is not None:
             for proposal, result in zip(sent.proposals, results, strict=True):
                 if not proposal.result.done():
@@ -142,26 +142,26 @@ class Outbox:
         self._check_drained()
 
     def passed(self, revision: int) -> None:
-        """All that was in the log at `revision` is in the state here."""
+        """Record that the local state includes the entire log as of `revision`."""
         self._passed = revision
         self._give_up_lost()
 
     def refuse_queued(self, error: Callable[[], BlixardError]) -> None:
-        """Answer those that have not set out: they are surely not in the log."""
+        """Fail the proposals that have not been sent and so are definitely not in the log."""
         _refuse(self._queue, error)
         self._queue.clear()
         self._queued_bytes = 0
         self._check_drained()
 
     def refuse_current(self, error: Callable[[], BlixardError]) -> None:
-        """Give the current parcel up, which is surely not in the log and cannot get there."""
+        """Fail the current parcel. It must be certain that the parcel will never be in the log."""
         assert self._current is not None
         _refuse(self._sent.pop(self._current.number).proposals, error)
         self._current = None
         self._check_drained()
 
     def refuse_sent(self, error: Callable[[], BlixardError]) -> None:
-        """Answer those that have set out, of which nothing is known."""
+        """Fail the proposals that have been sent and whose outcome is unknown."""
         for sent in self._sent.values():
             _refuse(sent.proposals, error)
         self._sent.clear()
@@ -169,7 +169,7 @@ class Outbox:
         self._check_drained()
 
     def _give_up_lost(self) -> None:
-        """Entries that came with a snapshot count, but what they returned is not known."""
+        """Fail the parcels that a restored snapshot covered, because their results are unknown."""
         lost = [n for n, sent in self._sent.items() if 0 < sent.revision <= self._passed]
         for number in lost:
             _refuse(self._sent.pop(number).proposals, _lost)
@@ -201,5 +201,5 @@ def _lost() -> BlixardError:
 def _refuse(proposals: Iterable[_Proposal], error: Callable[[], BlixardError]) -> None:
     for proposal in proposals:
         if not proposal.result.done():
-            # One exception each: a raised one collects its raiser's traceback.
+            # Create a separate exception per proposal, because raising it adds a traceback.
             proposal.result.set_exception(error())

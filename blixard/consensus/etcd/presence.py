@@ -1,8 +1,8 @@
-"""Who is there, and who appends: a lease, the node's name under it, and an election.
+"""Registers this node in etcd under a lease and runs the election of the appender.
 
-A lease that is not renewed in time ends at etcd, and takes this node's keys with it. Then another
-node may become the appender; what the old one still sends is refused, for each append is on
-condition of the election's key. No clock of ours is trusted for that.
+If the lease is not renewed in time, etcd deletes this node's leased keys and another node can
+become the appender. The old appender is fenced because every append is conditional on the election
+key. Safety does not depend on any node's clock.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class Office:
-    """That this node is the appender, elected at the revision `elected`.
+    """The state of this node's term as the appender, which began at revision `elected`.
 
-    `head` is the index of the log's last entry and the revision at which it was appended; None
-    until it is read. `offers` are the parcels of other nodes, by the keys where they lie, with the
-    revision at which they were laid there. `over`: etcd says that this is past.
+    `head` is the index of the last entry and the revision of its append, or None until it is read.
+    `offers` maps other nodes' offer keys to the mod revision and the parcel of each. `over` is true
+    once etcd has shown that this node is no longer the appender.
     """
 
     elected: int
@@ -40,13 +40,13 @@ class Office:
     _seen: dict[bytes, int] = field(default_factory=dict)
 
     def note_taken(self, key: bytes, revision: int) -> None:
-        """What lay there went into the log at `revision`; by now the next parcel may lie there."""
+        """Record that a key's parcel was appended at `revision`, keeping any newer offer."""
         if revision > self._seen.get(key, 0):
             self._seen[key] = revision
             self.offers.pop(key, None)
 
     def see(self, item: m.Item) -> None:
-        """Take in what such a key says, unless something newer is known."""
+        """Record the content of an offer key, unless a newer revision of the key is known."""
         if item.revision < self._seen.get(item.key, 0):
             return
         self._seen[item.key] = item.revision
@@ -58,12 +58,14 @@ class Office:
 
 
 class Attendance:
-    """`office` is there while this node is the appender. `leader` is the number of who is, or 0,
-    and `elected` says since which revision; `numbers` are those of the nodes that are there now.
-    `moments` grows whenever any of these may have changed, and with `touch`.
+    """Maintains this node's registration and tracks the appender election.
 
-    :param may_lead: whether this node stands for election now.
-    :param on_change: called when there is a new office, or a new parcel for it.
+    `office` is set while this node is the appender. `leader` is the appender's node ID, or 0, and
+    `elected` is the revision of its election. `numbers` holds the IDs of the registered nodes.
+    `moments` advances whenever any of these may have changed, and on `touch`.
+
+    :param may_lead: returns whether this node is currently eligible to be the appender.
+    :param on_change: called when `office` changes or a new parcel is offered.
     """
 
     def __init__(
@@ -93,9 +95,9 @@ class Attendance:
         self._collecting: asyncio.Task[None] | None = None
 
     async def register(self) -> None:
-        """Take this node's name.
+        """Register this node's name under a new lease.
 
-        :raises BlixardError: FAILED_PRECONDITION when another node runs under it.
+        :raises BlixardError: FAILED_PRECONDITION if another node is running under that name.
         """
         self._lease = await self._client.persist(lambda: self._client.grant(self._lease_seconds))
         key, mark = self._layout.node(self._name), write(self._presence)
@@ -108,13 +110,15 @@ class Attendance:
             if outcome.held:
                 return
             for holder in outcome.reads[0].items:
-                if holder.lease == self._lease:  # an earlier attempt, whose answer was lost
+                if holder.lease == self._lease:  # an earlier attempt whose response was lost
                     return
                 await self._supersede(holder)
 
     async def run(self) -> None:
-        """Keep the lease, stand for election, collect what others offer; begin anew when the lease
-        is lost. Runs until it is cancelled."""
+        """Renew the lease, campaign and collect offers until cancelled.
+
+        Registers again whenever the lease is lost.
+        """
         while True:
             try:
                 async with asyncio.TaskGroup() as group:
@@ -128,11 +132,11 @@ class Attendance:
             await self.register()
 
     def touch(self) -> None:
-        """Something that `moments` tells of has changed elsewhere."""
+        """Advance `moments` because of an external change, such as newly applied entries."""
         self.moments.advance(self.moments.value + 1)
 
     async def leave(self) -> None:
-        """Give the name and the office back at once, if etcd answers."""
+        """Revoke the lease, if etcd responds, to release the name and the appender role now."""
         if self._lease:
             try:
                 await self._client.revoke(self._lease)
@@ -140,7 +144,7 @@ class Attendance:
                 _log.warning("the lease in etcd is left to its end", reason=str(error))
 
     async def _supersede(self, holder: m.Item) -> None:
-        """End an earlier run on this data directory; wait for anybody else to go by itself."""
+        """Revoke the lease of an earlier run of this node, or wait for another holder to expire."""
         other = read(holder, Presence)
         if (other.number, other.host) == (self._presence.number, self._presence.host):
             await self._client.persist(lambda: self._client.revoke(holder.lease))
@@ -164,7 +168,7 @@ class Attendance:
             await self._client.persist(lambda: self._client.renew(self._lease))
 
     async def _campaign(self) -> None:
-        """Become the appender where there is none, and give it up when this node is not to lead."""
+        """Campaign when there is no appender, and resign when this node is no longer eligible."""
         async for _ in self.moments.watch():
             if not self.leader and self._may_lead():
                 await self._stand()
@@ -190,7 +194,7 @@ class Attendance:
         self.touch()
 
     async def _stand(self) -> None:
-        """Become the appender, unless somebody is. Who it is, the next view says."""
+        """Try to become the appender. The watch on the election key reports the winner."""
         key, mark = self._layout.appender, write(self._presence)
         await self._client.persist(
             lambda: self._client.commit(
@@ -221,7 +225,7 @@ class Attendance:
             self._on_change()
 
     async def _collect(self, office: Office) -> None:
-        """Keep `office.offers` up to date, but for this node's own."""
+        """Keep `office.offers` up to date with the offers of the other nodes."""
         own = self._layout.offer(self._name)
         async with aclosing(self._client.views(self._layout.offers)) as views:
             async for view in views:

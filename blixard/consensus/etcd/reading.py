@@ -1,4 +1,4 @@
-"""Where the log ends, asked of etcd once for all who want to know at the same time."""
+"""Reads the log's last index from etcd, sharing one request among concurrent callers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Head:
-    """The index of the last entry that anybody had appended when it was asked for."""
+    """Provides the index of the last entry appended by any node before the call."""
 
     def __init__(self, client: EtcdClient, layout: Layout) -> None:
         self._client = client
@@ -22,8 +22,11 @@ class Head:
         self._next: asyncio.Task[int] | None = None
 
     async def index(self) -> int:
-        """:raises BlixardError: UNAVAILABLE when etcd does not say."""
-        # A question that is on its way may have been answered before the caller's moment.
+        """Return the index of the last entry.
+
+        :raises BlixardError: UNAVAILABLE if etcd does not provide it.
+        """
+        # Join the next request, since etcd may have served the in-flight request before this call.
         if self._next is None:
             self._next = spawn(
                 self._ask(self._running), name="etcd-head", on_failure=lambda error: None

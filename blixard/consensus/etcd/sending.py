@@ -1,4 +1,4 @@
-"""One step of commands towards the log: by the appender into it, by others to the appender."""
+"""Appends parcels to the log on the appender, and offers parcels to the appender on other nodes."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from blixard.consensus.etcd.outbox import Outbox
 from blixard.consensus.etcd.presence import Office
 from blixard.model.errors import BlixardError, Code
 
-_Offer = tuple[bytes, int, Parcel]  # the key by which a parcel comes, its last change, the parcel
+_Offer = tuple[bytes, int, Parcel]  # the offer key, its mod revision, and the parcel
 
 _log = structlog.get_logger(__name__)
 
 
 class Sender:
-    """Takes steps that can be repeated after any failure, see `outbox`.
+    """Sends parcels in steps that are safe to retry. See `blixard.consensus.etcd.outbox`.
 
-    A parcel whose step had no answer is in doubt: it may be in the log. It is tried until that is
-    known, and never given up before.
+    If a step gets no response, its parcel is in doubt: it may be in the log. Such a parcel is
+    retried until its outcome is known.
     """
 
     def __init__(
@@ -36,20 +36,20 @@ class Sender:
         self._outbox = outbox
         self._key = layout.offer(name)
         self._options = options
-        self._in_doubt = 0  # a parcel's number
+        self._in_doubt = 0  # the number of the parcel in doubt, or 0
 
     async def step(self, office: Office | None) -> bool:
-        """Take the next step; False when there is none before something changes."""
+        """Perform the next step. Return False if there is nothing to do until something changes."""
         own = self._outbox.current()
         if office is None or office.over:
             return own is not None and await self._offer(own)
         if office.head is None:
-            # Since this node's election nobody else has been able to append.
+            # No other node can have appended since this node was elected.
             office.head = self._head(await self._client.get(self._layout.head))
         return await self._append(office, office.head, own)
 
     async def _offer(self, own: Parcel) -> bool:
-        """Lay this node's parcel where the appender finds it."""
+        """Write this node's parcel to its offer key for the appender to pick up."""
         if self._outbox.offered:
             return False
         outcome = await self._commit(
@@ -65,7 +65,7 @@ class Sender:
         return True
 
     async def _append(self, office: Office, head: tuple[int, int], own: Parcel | None) -> bool:
-        """Put this node's parcel and those of others into the log, in one transaction."""
+        """Append this node's parcel and the offered parcels to the log in one transaction."""
         offers = self._choose(office, own)
         if not offers:
             return False
@@ -80,8 +80,11 @@ class Sender:
             ],
             [
                 m.put(self._layout.head, write(last)),
-                m.put(self._layout.entries(last), pack(tuple(one for _, _, one in offers))),
-                *(m.put(key, pack(Parcel(one.origin, one.number))) for key, _, one in offers),
+                m.put(self._layout.entries(last), pack(tuple(parcel for _, _, parcel in offers))),
+                *(
+                    m.put(key, pack(Parcel(parcel.origin, parcel.number)))
+                    for key, _, parcel in offers
+                ),
             ],
             [
                 m.get(self._layout.appender),
@@ -95,15 +98,18 @@ class Sender:
             self._look_again(office, outcome)
             return True
         office.head = (last, outcome.revision)
-        for key, _, one in offers:
-            if one is own:
+        for key, _, parcel in offers:
+            if parcel is own:
                 self._outbox.taken(own.number, outcome.revision)
             else:
                 office.note_taken(key, outcome.revision)
         return True
 
     def _look_again(self, office: Office, outcome: m.Outcome) -> None:
-        """An earlier attempt got through, another node appends now, or an offer has changed."""
+        """Refresh the state after an append's conditions failed.
+
+        Either an earlier attempt succeeded, another node is now the appender, or an offer changed.
+        """
         appender, head, *offers = outcome.reads
         office.over = [item.created for item in appender.items] != [office.elected]
         office.head = self._head(head)
@@ -114,7 +120,7 @@ class Sender:
                 self._outbox.learn(found.items)
 
     def _choose(self, office: Office, own: Parcel | None) -> list[_Offer]:
-        """This node's parcel, and as many of the others as fit into one value beside it."""
+        """Return this node's parcel and as many offered parcels as fit in the same etcd value."""
         waiting: list[_Offer] = [(key, *offer) for key, offer in office.offers.items()]
         if own is not None:
             waiting.insert(0, (self._key, self._outbox.revision, own))
@@ -135,7 +141,7 @@ class Sender:
         then: Iterable[Any],
         else_: Iterable[Any],
     ) -> m.Outcome | None:
-        """The outcome; None when etcd refused, and the outbox knows what became of the parcel."""
+        """Run a transaction. Return None if etcd rejected it and the outbox has been updated."""
         try:
             return await self._client.commit(conditions, then, else_)
         except Uncertain:
@@ -152,8 +158,8 @@ class Sender:
             return None
 
     async def _got_through(self, own: Parcel) -> bool:
-        """Whether etcd has the parcel although it answered that it is full."""
-        self._in_doubt = own.number  # until the answer is here
+        """Return whether etcd stored the parcel despite responding that its database is full."""
+        self._in_doubt = own.number  # until the read below returns
         found = (await self._client.get(self._key)).items
         self._in_doubt = 0
         marks = [unpack(item, Parcel) for item in found]
@@ -163,5 +169,5 @@ class Sender:
         return True
 
     def _head(self, found: m.Found) -> tuple[int, int]:
-        """The log's last index and the revision of its append; of an empty log 0 and 0."""
+        """Return the log's last index and the revision of its append; (0, 0) for an empty log."""
         return (read(found.items[0], int), found.items[0].revision) if found.items else (0, 0)

@@ -1,4 +1,4 @@
-"""Snapshots of the state in etcd, which take the place of the log before them."""
+"""Stores snapshots of the state in etcd and deletes the log entries that they replace."""
 
 from __future__ import annotations
 
@@ -25,11 +25,13 @@ _log = structlog.get_logger(__name__)
 
 
 class Snapshots:
-    """Writes the pieces of a snapshot, then makes it the one that counts and removes what it
-    replaces, in one transaction. Any node may.
+    """Takes snapshots, which any node may do.
 
-    :param before: blocking; see `EtcdEngine`.
-    :param on_failure: hears of a defect.
+    The pieces of a snapshot are written first. One transaction then makes the snapshot current and
+    deletes the data that it replaces.
+
+    :param before: blocking; see ``before_snapshot`` in `EtcdEngine`.
+    :param on_failure: called with an exception that indicates a bug.
     """
 
     def __init__(
@@ -62,14 +64,14 @@ class Snapshots:
 
     @property
     def due(self) -> bool:
-        """Whether enough has come since the last one, and none is being made."""
+        """Whether enough has been applied since the last snapshot and none is in progress."""
         return not self._tasks and (
             self._entries >= self._options.snapshot_entries
             or self._bytes >= self._options.snapshot_bytes
         )
 
     def begin(self) -> asyncio.Task[None]:
-        """Make a snapshot of everything applied so far, in a task of its own."""
+        """Start a task that takes a snapshot of everything applied so far."""
 
         def failed(error: BaseException) -> None:
             if isinstance(error, BlixardError):
@@ -83,7 +85,7 @@ class Snapshots:
         return task
 
     async def end(self) -> None:
-        """Break off those that are being made; what they wrote goes with the next one."""
+        """Cancel the snapshots in progress. The next snapshot deletes their leftover pieces."""
         for task in self._tasks:
             task.cancel()
         if self._tasks:
@@ -103,7 +105,7 @@ class Snapshots:
                 ) from error
 
     async def _save(self, index: int, data: bytes) -> None:
-        """Write the snapshot, and again where another one took its place that holds less."""
+        """Write the snapshot, retrying if an older snapshot concurrently became current."""
         while True:
             found = await self._client.ask(partial(self._client.get, self._layout.snapshot))
             seen = found.items[0].revision if found.items else 0
@@ -115,7 +117,7 @@ class Snapshots:
                 return
 
     async def _write_pieces(self, index: int, data: bytes) -> Pointer:
-        """Keys of its own, that mean nothing before the pointer names them."""
+        """Write the pieces under a new snapshot ID. They are unused until the pointer is set."""
         name = secrets.token_hex(8)
         size = self._options.piece_bytes
         pieces = [data[at : at + size] for at in range(0, len(data), size)]
@@ -126,7 +128,7 @@ class Snapshots:
         return Pointer(name, index, len(pieces), digest)
 
     async def _switch(self, pointer: Pointer, seen: int) -> bool:
-        """Let the snapshot count, and remove the log up to it and all other pieces."""
+        """Make the snapshot current, and delete the log up to its index and all other pieces."""
         layout = self._layout
         first = layout.piece(pointer.id, 0)
         outcome = await self._client.ask(

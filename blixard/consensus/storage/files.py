@@ -1,6 +1,6 @@
-"""File steps that the log and the snapshots share.
+"""Provides the file operations that the log and the snapshots share.
 
-Every system call goes through the ``os`` module at call time, so that a test can stand between.
+Every system call is looked up in the ``os`` module at call time, so that tests can intercept it.
 """
 
 from __future__ import annotations
@@ -19,21 +19,20 @@ _FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
 class StorageError(Exception):
-    """The disk did something after which its contents are not known; the process must end.
+    """An I/O failure has left the disk's contents unknown. The process must exit.
 
-    A failed fdatasync may have dropped the dirty pages and marked them clean, so a second one
-    that succeeds proves nothing (Rebello et al., "Can Applications Recover from fsync
-    Failures?", USENIX ATC 2020).
+    A failed fdatasync may drop the dirty pages and mark them clean, so a successful retry proves
+    nothing (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
     """
 
 
 def is_full(error: OSError) -> bool:
-    """True when the file system or a quota has no room left."""
+    """Return whether the error means that the file system is full or a quota is exceeded."""
     return error.errno in _FULL
 
 
 def full_error(directory: Path, error: OSError) -> BlixardError:
-    """UNAVAILABLE: nothing was written; freeing space makes a retry succeed."""
+    """Return the UNAVAILABLE error for a full disk. A retry succeeds once space is freed."""
     return BlixardError(
         Code.UNAVAILABLE,
         f"no space left for the log in {directory} ({error.strerror}): nothing was written; "
@@ -43,14 +42,14 @@ def full_error(directory: Path, error: OSError) -> BlixardError:
 
 
 def write_all(fd: int, data: bytes) -> None:
-    """Write all of ``data`` at the file's position; raises OSError, perhaps after a part of it."""
+    """Write all of ``data`` at the file position. May raise OSError after a partial write."""
     view = memoryview(data)
     while view:
         view = view[os.write(fd, view) :]
 
 
 def sync_directory(directory: Path) -> None:
-    """Make the names in ``directory`` durable: created, renamed and removed ones."""
+    """Make the creation, renaming and removal of files in ``directory`` durable."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)
@@ -59,6 +58,6 @@ def sync_directory(directory: Path) -> None:
 
 
 def remove_temporaries(directory: Path) -> None:
-    """Delete what a stop in the middle of publishing left; the caller holds the directory lock."""
+    """Delete temporary files left by a crash. The caller must hold the directory lock."""
     for path in directory.glob("*" + TEMPORARY_SUFFIX):
         path.unlink()

@@ -1,4 +1,4 @@
-"""One process to a data directory, by an advisory lock that ends with its holder."""
+"""Restricts a data directory to one process with an advisory lock."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ LOCK_NAME = "lock"
 
 
 class DirectoryLock:
-    """Holds ``flock`` on a file in the directory; the kernel drops it when the process ends."""
+    """An ``flock`` on a file in the directory. The kernel releases it when the process exits."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
 
     @classmethod
     def acquire(cls, directory: Path) -> DirectoryLock:
-        """Lock ``directory``, which exists.
+        """Lock ``directory``, which must exist.
 
-        Raises FAILED_PRECONDITION when another process (or another holder in this one) has it.
+        Raises FAILED_PRECONDITION if it is already locked, by this or another process.
         """
         fd = os.open(directory / LOCK_NAME, os.O_RDWR | os.O_CREAT, FILE_MODE)
         try:
@@ -42,16 +42,16 @@ class DirectoryLock:
         return cls(fd)
 
     def release(self) -> None:
-        """Let the directory go. The file stays: removing it would let two holders in."""
+        """Release the lock. The file is kept, because deleting it could admit two holders."""
         os.close(self._fd)
 
 
 def _leave_pid(fd: int) -> None:
-    """Write our pid for the next one's error text."""
+    """Write this process's PID to the lock file, for the error message of a competing process."""
     os.ftruncate(fd, 0)
     try:
         os.write(fd, f"{os.getpid()}\n".encode())
     except OSError as error:
-        # A full disk must not keep a daemon from starting: the lock holds without the pid.
+        # A full disk must not prevent the daemon from starting. The lock works without the PID.
         if not is_full(error):
             raise

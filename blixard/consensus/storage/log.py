@@ -1,18 +1,18 @@
-"""The append-only log: segment files of records, synced before an append returns.
+"""Implements an append-only log of records in segment files.
 
-An entry is in the log once `Log.append` has returned, and then for good. Segments are named by
-the index of their first record; all but the last are full and never written again, so only the
-last can be torn by a stop in the middle of a write.
+An entry is permanently in the log once `Log.append` returns. Each segment is named after the index
+of its first record. Only the last segment is written to, so only that segment can have a torn write
+after a crash.
 
-A file that grows costs its file system a commit of the journal at each sync. So an engine may have
-zeros written behind the last record, many records' worth at a time, which the next writes replace:
-on ext4 that halves the time of an fdatasync of 64 records (226 to 128 µs, median). The length of
-an open log's last file therefore says nothing; the log ends where no whole record follows.
+Syncing a file that has grown requires a file system journal commit. The log can therefore
+preallocate space by writing zeros after the last record, which later writes overwrite. On ext4 this
+halves the median fdatasync time for 64 records (from 226 to 128 µs). The length of the last file
+thus does not indicate the end of the log: the log ends after the last valid record.
 
-An engine may begin each segment with a record of its own making, published together with the
-file: then the segments after it can be read without those before it, which can be deleted.
+The caller can supply an opening record that is published atomically with each new segment. Later
+segments can then be read without the earlier segments, which can be deleted.
 
-All methods block on the disk and are called from one thread at a time.
+All methods block on disk I/O and must be called from one thread at a time.
 """
 
 from __future__ import annotations
@@ -46,25 +46,25 @@ from blixard.consensus.storage.syncing import make_directory, sync_names
 
 SEGMENT_BYTES = 16 * 1024 * 1024
 
-# A larger batch is mostly its own bytes: that the file grows for it costs little in comparison.
+# No preallocation for larger batches: writing their data costs far more than growing the file.
 ZEROED_BATCH_BYTES_MAX = 64 * 1024
 
 Visitor = Callable[[Segment, int, Record], None]
-"""Is shown each record with its segment and its offset there."""
+"""Called with a record's segment, its offset in that segment, and the record."""
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """Where a write went: the records stand end to end in ``segment`` from ``offset`` on."""
+    """The location of a write: consecutive records in ``segment``, starting at ``offset``."""
 
     segment: Segment
     offset: int
 
 
 class Log:
-    """An open log directory; `Log.open` makes one. The caller holds the directory's lock."""
+    """An open log directory, created by `Log.open`. The caller must hold the directory lock."""
 
     def __init__(
         self,
@@ -79,7 +79,7 @@ class Log:
         self._segment_bytes = segment_bytes
         self._opening = opening
         self._zero_bytes = zero_bytes
-        # How long the last file is, with zeros; and whether there was space for these.
+        # The length of the last file including preallocated zeros, and whether zeros still fit.
         self._length = segments[-1].size
         self._zeros_fit = True
         self._go_on_in(segments[-1])
@@ -94,15 +94,15 @@ class Log:
         visit: Visitor | None = None,
         zero_bytes: int = 0,
     ) -> Log:
-        """Read and check every segment, cut off a torn last write, and be ready to append.
+        """Read and verify every segment, truncate a torn last write and open for appending.
 
-        :param segment_bytes: size from which on the next append begins a new segment.
-        :param zero_bytes: how many zeros to write ahead.
-        :param opening: makes the first record of each new segment; None: there is none.
-        :param visit: is shown every record in order, as it is read.
+        :param segment_bytes: segment size at which the next append starts a new segment.
+        :param zero_bytes: number of zero bytes to preallocate at a time.
+        :param opening: returns the first record of each new segment; None for no such record.
+        :param visit: called for every record in order, as it is read.
 
-        Raises INTERNAL when synced records have changed or segments are missing, UNAVAILABLE
-        when a first segment cannot be made for want of space.
+        Raises INTERNAL if synced records are corrupt or segments are missing, and UNAVAILABLE if
+        there is no space for the first segment.
         """
         make_directory(directory)
         remove_temporaries(directory)
@@ -121,8 +121,8 @@ class Log:
         if not segments:
             segments.append(create_segment(directory, 1, opening))
         else:
-            # Also where nothing is torn: what was written before the process ended may not have
-            # been synced, and whoever goes on from it takes it for durable.
+            # Do this even without a torn write: the previous process may have left unsynced
+            # records, which the caller will treat as durable.
             cut(segments[-1])
         return cls(directory, segments, segment_bytes, opening, zero_bytes)
 
@@ -142,7 +142,7 @@ class Log:
         return self._segments[-1].last_index
 
     def entries(self, after: int) -> Iterator[Record]:
-        """The entries with an index above ``after``, in order, one segment in memory at a time."""
+        """Yield the entries after index ``after`` in order, reading one segment at a time."""
         for segment in list(self._segments):
             if segment.last_index > after:
                 for record in segment.records():
@@ -150,23 +150,22 @@ class Log:
                         yield record
 
     def append(self, payloads: Sequence[bytes]) -> int:
-        """Add the payloads as the next entries, sync them, and return the last one's index.
+        """Append and sync the payloads, and return the index of the last entry.
 
-        Raises as `write` does.
+        Raises the same errors as `write`.
         """
         self.write(payloads)
         return self.last_index
 
     def write(self, payloads: Sequence[bytes], *, sync: bool = True) -> Written:
-        """Add the payloads as the next records, all to one segment, and say where they are.
+        """Append the payloads as records of one segment and return their location.
 
-        :param sync: make them durable, and all unsynced ones before them, before returning. What
-            is not synced may be taken back by a later write that finds no space, or be gone after
-            a power loss.
+        :param sync: make these and all earlier records durable before returning. Unsynced records
+            can be rolled back when a later write runs out of space, or lost in a power failure.
 
-        All or none: raises UNAVAILABLE when there is no space, and then none of them is in the
-        log, now or after a restart. Raises `StorageError` when that cannot be said; the process
-        must then end without another word to the disk.
+        Raises UNAVAILABLE if the disk is full. None of the records is then in the log, even after a
+        restart. Raises `StorageError` if the outcome is unknown. The process must then exit without
+        further disk I/O.
         """
         try:
             if self._segments[-1].size >= self._segment_bytes:
@@ -188,7 +187,7 @@ class Log:
         except OSError as error:
             if is_full(error):
                 self._take_back(tail)
-                if zeros:  # perhaps it was only these that did not fit: there are none now
+                if zeros:  # the records may fit without preallocation, which is now off
                     return self.write(payloads, sync=sync)
             raise self._translate(error) from error
         written = Written(tail, tail.size)
@@ -200,20 +199,20 @@ class Log:
         return written
 
     def trim(self, through: int) -> None:
-        """Delete the segments whose entries all have an index up to ``through``.
+        """Delete the segments that contain no entry above index ``through``.
 
-        The last segment always stays. Raises OSError, or `StorageError` when a sync fails; the log
-        is then whole, only longer.
+        The last segment is always kept. Raises OSError, or `StorageError` if a sync fails. The log
+        is then still valid, only longer than requested.
         """
         while len(self._segments) > 1 and self._segments[0].last_index <= through:
             self._segments[0].path.unlink()
             del self._segments[0]
-            # One at a time: were two removals to reach the disk in the other order, a power
-            # loss between them would leave a gap.
+            # Sync after each removal. If two removals reached the disk out of order, a power loss
+            # between them would leave a gap.
             sync_names(self._directory)
 
     def close(self) -> None:
-        """Close the files. Everything appended is on disk already."""
+        """Remove the preallocated zeros and close the file. Appended entries are already synced."""
         try:
             if self._length > self._segments[-1].size:
                 os.ftruncate(self._fd, self._segments[-1].size)
@@ -222,7 +221,7 @@ class Log:
 
     def _rotate(self) -> None:
         tail = self._segments[-1]
-        # Only the last segment may be torn, or have zeros at its end.
+        # Only the last segment may have a torn write or trailing zeros.
         zeros = self._length > tail.size
         if zeros:
             os.ftruncate(self._fd, tail.size)
@@ -237,7 +236,7 @@ class Log:
         os.close(old)
 
     def _go_on_in(self, segment: Segment) -> None:
-        """Write to the end of ``segment`` from now on."""
+        """Direct further writes to the end of ``segment``."""
         self._fd = os.open(segment.path, os.O_WRONLY)
         os.lseek(self._fd, segment.size, os.SEEK_SET)
         self._length = segment.size
@@ -245,24 +244,24 @@ class Log:
         self._note_synced()
 
     def _zeros_after(self, size: int) -> int:
-        """How many zeros to write behind a batch that ends at ``size``.
+        """Return the number of zero bytes to preallocate after a batch that ends at ``size``.
 
-        None behind a large batch, which the zeros gain nothing. And none in a segment for which
-        there was no space: the rest of it is for records.
+        Large batches get none because they would not benefit. A segment that has run out of space
+        gets none either, which leaves the remaining space for records.
         """
         batch_bytes = size - self._segments[-1].size
         large = batch_bytes > min(self._zero_bytes // 2, ZEROED_BATCH_BYTES_MAX)
         return 0 if size <= self._length or large or not self._zeros_fit else self._zero_bytes
 
     def _note_synced(self) -> None:
-        """All that the last segment holds is on the disk."""
+        """Record that everything in the last segment is durable."""
         tail = self._segments[-1]
         self._synced, self._synced_size = tail.last_index, tail.size
 
     def _take_back(self, tail: Segment) -> None:
-        """Return the last segment to what was last synced of it: a write did not fit.
+        """Roll the last segment back to its last synced record, after a write ran out of space.
 
-        Not to what was written: a failed sync may have dropped unsynced records before it.
+        Earlier unsynced records are removed too, because a failed sync may have dropped them.
         """
         try:
             os.ftruncate(self._fd, self._synced_size)

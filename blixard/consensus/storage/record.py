@@ -1,29 +1,29 @@
-"""The bytes of a log segment: a header, then records end to end.
+"""Defines the format of a log segment: a header followed by consecutive records.
 
 Segment header, 28 bytes, little endian::
 
-    magic 8s | version u16 | reserved u16 | salt u32 | first index u64 | CRC u32 of the 24 before
+    magic 8s | version u16 | reserved u16 | salt u32 | first index u64 | CRC u32 of the first 24
 
-Record, 32 bytes and the payload::
+Record, 32 bytes plus the payload::
 
     marker 4s | head CRC u32 | length u32 | payload CRC u32 | index u64 | synced u64 | payload
 
-``synced`` is the index up to which the log was known to be on disk when the record was
-written. It tells a torn write from decay. The records of one write may reach the disk in any
-order, so a whole record behind a broken one proves nothing by itself; but a record that was
-written when the broken one was already synced proves that synced bytes have changed since.
-The last write before a stop has no such witness: if it decays it counts as torn.
+``synced`` is the index up to which the log was known to be durable when the record was written.
+It distinguishes a torn write from corruption. The records of one write can reach the disk in any
+order, so a valid record after an invalid record proves nothing. But a record written after the
+invalid record was synced (a "witness") proves that synced bytes have changed. The last write
+before a shutdown has no witness, so corruption in that write is treated as a torn write.
 
-``index`` counts records, without a gap and for ever upwards. Where a record is not itself an
-entry of an engine's log (in the Raft engine: `raft.record`), what it says may take earlier
-records back; it never reuses their index, so the witness stays right.
+``index`` numbers the records consecutively and never decreases. A record's payload may logically
+undo earlier records (see `blixard.consensus.storage.raft.record`), but record indexes are never
+reused, so a witness stays valid.
 
-Both record checksums start from the segment's random salt, so that no payload can be made to
-look like a record and no left-over disk block can pass for one. The head has its own checksum
-so that looking for a witness costs the same whatever the payloads hold.
+Both record checksums are seeded with the segment's random salt, so neither a crafted payload nor
+a stale disk block can pass as a record. The head has its own checksum, so that the cost of
+searching for a witness does not depend on the payloads.
 
-The checksum is zlib's CRC-32: like CRC-32C it finds every burst of up to 32 bits, and it is in
-the standard library, in C. CRC-32C would need a dependency for the same strength.
+The checksum is zlib's CRC-32. Like CRC-32C it detects every burst error of up to 32 bits, and the
+standard library implements it in C. CRC-32C would add a dependency without being stronger.
 """
 
 from __future__ import annotations
@@ -49,16 +49,16 @@ RECORD_HEADER_BYTES = _RECORD.size + _HEAD.size
 
 
 class Verdict(Enum):
-    """How a segment ends."""
+    """The result of scanning a segment."""
 
-    CLEAN = "clean"  # every byte belongs to a whole record
-    TORN = "torn"  # the last write did not complete; what precedes it is whole
-    CORRUPT = "corrupt"  # bytes that were once synced have changed
+    CLEAN = "clean"  # every byte belongs to a valid record
+    TORN = "torn"  # the last write is incomplete; all earlier records are valid
+    CORRUPT = "corrupt"  # bytes have changed after they were synced
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentHeader:
-    """What a segment says of itself: the checksum salt and the index of its first record."""
+    """A segment's checksum salt and the index of its first record."""
 
     salt: int
     first_index: int
@@ -66,7 +66,7 @@ class SegmentHeader:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One log entry as stored. ``synced`` is explained in the module's text."""
+    """One stored record. The module docstring explains ``synced``."""
 
     index: int
     synced: int
@@ -75,10 +75,10 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """The whole records of a segment and what follows them.
+    """The valid records of a segment and a verdict on the bytes that follow them.
 
-    ``end`` is the offset after the last whole record: where a torn segment is to be cut.
-    ``detail`` says what is wrong at ``end``, and is empty when nothing is.
+    ``end`` is the offset after the last valid record, where a torn segment must be truncated.
+    ``detail`` describes the problem at ``end`` and is empty if there is none.
     """
 
     records: tuple[Record, ...]
@@ -88,13 +88,13 @@ class Scan:
 
 
 def encode_segment_header(header: SegmentHeader) -> bytes:
-    """The 28 bytes that open a segment."""
+    """Return the 28-byte header of a segment."""
     head = _SEGMENT.pack(MAGIC, VERSION, 0, header.salt, header.first_index)
     return head + _CRC.pack(zlib.crc32(head))
 
 
 def decode_segment_header(data: bytes) -> SegmentHeader | str:
-    """The header at the start of ``data``, or one phrase saying why it is none."""
+    """Return the header at the start of ``data``, or a description of the problem."""
     if len(data) < SEGMENT_HEADER_BYTES:
         return f"the segment header is cut off after {len(data)} bytes"
     magic, version, _, salt, first_index = _SEGMENT.unpack_from(data)
@@ -109,12 +109,12 @@ def decode_segment_header(data: bytes) -> SegmentHeader | str:
 
 
 def encode_record(record: Record, salt: int) -> bytes:
-    """The bytes of one record in a segment with that salt."""
+    """Encode one record for a segment with the given salt."""
     return encode_records((record.payload,), record.index, record.synced, salt)
 
 
 def encode_records(payloads: Sequence[bytes], first_index: int, synced: int, salt: int) -> bytes:
-    """The bytes of one write: records end to end, with one ``synced`` for all."""
+    """Encode the consecutive records of one write, all with the same ``synced`` value."""
     crc32, pack, pack_head = zlib.crc32, _RECORD.pack, _HEAD.pack
     parts: list[bytes] = []
     for index, payload in enumerate(payloads, start=first_index):
@@ -124,7 +124,7 @@ def encode_records(payloads: Sequence[bytes], first_index: int, synced: int, sal
 
 
 def scan(data: bytes, header: SegmentHeader) -> Scan:
-    """Read the records that follow the segment header in ``data``, the whole segment."""
+    """Parse the records after the segment header. ``data`` must be the entire segment."""
     records: list[Record] = []
     offset = SEGMENT_HEADER_BYTES
     while offset < len(data):
@@ -145,7 +145,7 @@ def scan(data: bytes, header: SegmentHeader) -> Scan:
 
 
 def _decode_head(data: bytes, offset: int, salt: int) -> tuple[int, int, int, int] | str:
-    """(length, payload CRC, index, synced) of the record at ``offset``, or what is wrong."""
+    """Return a record's (length, payload CRC, index, synced), or a description of the problem."""
     if len(data) - offset < RECORD_HEADER_BYTES:
         return "a record header is cut off"
     marker, crc = _RECORD.unpack_from(data, offset)
@@ -156,7 +156,7 @@ def _decode_head(data: bytes, offset: int, salt: int) -> tuple[int, int, int, in
 
 
 def decode_record(data: bytes, offset: int, salt: int) -> Record | str:
-    """The record at ``offset`` in ``data``, or one phrase saying why there is none."""
+    """Return the record at ``offset`` in ``data``, or a description of the problem."""
     head = _decode_head(data, offset, salt)
     if isinstance(head, str):
         return head
@@ -171,7 +171,7 @@ def decode_record(data: bytes, offset: int, salt: int) -> Record | str:
 
 
 def _find_witness(data: bytes, start: int, salt: int, index: int) -> int | None:
-    """Offset of a record head written when ``index`` was already synced, or None."""
+    """Return the offset of a record head written after ``index`` was synced, or None."""
     while (start := data.find(MARKER, start)) != -1:
         head = _decode_head(data, start, salt)
         if not isinstance(head, str) and head[3] >= index:

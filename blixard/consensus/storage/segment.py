@@ -1,4 +1,4 @@
-"""One segment file as the log knows it, and the reading that decides whether it is whole."""
+"""Creates, reads, verifies and truncates the segment files of a log."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ REMEDY = (
     "recover the cluster from a member whose log is whole, or from a file of blixard cluster "
     "backup: see docs/recovery.md"
 )
-"""What to do about a directory that is damaged, as a part of an error's text."""
+"""Recovery instructions that are appended to errors about a corrupt directory."""
 
 OpeningRecord = Callable[[], bytes]
-"""Makes the payload of a segment's first record; called when the segment is about to be made."""
+"""Returns the payload of a segment's first record. Called just before the segment is created."""
 
 _SUFFIX = ".log"
 
@@ -45,10 +45,10 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class Segment:
-    """A segment file: what it holds (``last_index`` is first_index - 1 when empty) and its size.
+    """A segment file's index range and size. ``last_index`` is first_index - 1 if it is empty.
 
-    ``size`` counts whole records only; ``torn_bytes`` more follow until the log cuts them off.
-    ``torn_detail`` says why these are no record; it is empty where they are zeros alone.
+    ``size`` counts only valid records. ``torn_bytes`` more bytes follow until they are truncated.
+    ``torn_detail`` explains why those bytes are invalid, and is empty if they are all zeros.
     """
 
     path: Path
@@ -65,11 +65,11 @@ class Segment:
 
     @property
     def salt(self) -> int:
-        """Start value of this segment's record checksums."""
+        """The seed of this segment's record checksums."""
         return self.header.salt
 
     def records(self) -> tuple[Record, ...]:
-        """Read the records again; raises INTERNAL when the file has changed since it was opened."""
+        """Reread the records. Raises INTERNAL if the file has changed since it was opened."""
         data = self.path.read_bytes()[: self.size]
         found = scan(data, self.header)
         if found.verdict is not Verdict.CLEAN or found.end != self.size:
@@ -77,9 +77,9 @@ class Segment:
         return found.records
 
     def record_at(self, data: bytes, start: int, offset: int) -> Record:
-        """The record at ``offset`` of the file, of which ``data`` is a part read from ``start``.
+        """Return the record at file offset ``offset``, given ``data`` read from offset ``start``.
 
-        Raises INTERNAL when it is not whole: it was when it was written.
+        Raises INTERNAL if the record is invalid, which means that it was corrupted after writing.
         """
         found = decode_record(data, offset - start, self.header.salt)
         if isinstance(found, str):
@@ -98,12 +98,12 @@ class Segment:
 
 
 def segment_name(first_index: int) -> str:
-    """The file name of the segment that begins with that index."""
+    """Return the file name of the segment that starts at this index."""
     return f"{first_index:020d}{_SUFFIX}"
 
 
 def first_index_of(path: Path) -> int:
-    """The index in a segment's file name; raises INTERNAL for a name this program never gives."""
+    """Return the index in a segment's file name. Raises INTERNAL for a non-numeric name."""
     try:
         return int(path.stem)
     except ValueError:
@@ -113,16 +113,16 @@ def first_index_of(path: Path) -> int:
 
 
 def offsets_of(records: Sequence[Record], start: int = SEGMENT_HEADER_BYTES) -> Iterator[int]:
-    """Where each of ``records`` begins when they stand end to end from ``start`` on."""
+    """Yield the offset of each record, given that they are consecutive from ``start``."""
     for record in records:
         yield start
         start += RECORD_HEADER_BYTES + len(record.payload)
 
 
 def read_segment(path: Path, *, is_last: bool) -> tuple[Segment, tuple[Record, ...]]:
-    """Read and check one segment, and its records; raises INTERNAL when it is corrupt.
+    """Read and verify a segment, and return it with its records. Raises INTERNAL if corrupt.
 
-    Only the last segment may be torn: the log synced each earlier one before it began the next.
+    Only the last segment may be torn, because each segment is synced before the next is created.
     """
     if is_last:
         _settle(path)
@@ -147,11 +147,11 @@ def read_segment(path: Path, *, is_last: bool) -> tuple[Segment, tuple[Record, .
 
 
 def _settle(path: Path) -> None:
-    """Make the file on disk and the file we are about to read the same.
+    """Sync the file and drop its cached pages, so that the next read matches the disk.
 
-    A killed process leaves records it never synced in the page cache: they must be durable
-    before anything is built on them. And after a failed sync the cache may hold, as clean, pages
-    the disk never got: they are dropped, so that the read sees what the disk has.
+    A killed process can leave unsynced records in the page cache, which must be durable before
+    anything depends on them. After a failed sync, the cache can also hold pages that are marked
+    clean but never reached the disk.
     """
     fd = os.open(path, os.O_RDWR)
     try:
@@ -162,7 +162,9 @@ def _settle(path: Path) -> None:
 
 
 def corrupt(path: Path, offset: int, detail: str) -> BlixardError:
-    """INTERNAL: acknowledged entries are damaged, and starting would lose them silently."""
+    """Return the INTERNAL error for a corrupt log, which could lose acknowledged entries if
+    used.
+    """
     return BlixardError(
         Code.INTERNAL,
         f"the log is damaged: {path}, offset {offset}: {detail}. Acknowledged entries may be "
@@ -171,16 +173,16 @@ def corrupt(path: Path, offset: int, detail: str) -> BlixardError:
 
 
 def create_segment(directory: Path, first_index: int, opening: OpeningRecord | None) -> Segment:
-    """Publish an empty segment, but for its opening record if there is one.
+    """Publish a new segment that contains only its header and its opening record, if any.
 
-    Raises UNAVAILABLE without space, `StorageError` when a sync fails, else OSError.
+    Raises UNAVAILABLE if the disk is full, `StorageError` if a sync fails, and otherwise OSError.
     """
     header = SegmentHeader(salt=int.from_bytes(os.urandom(4), "little"), first_index=first_index)
     path = directory / segment_name(first_index)
     data = encode_segment_header(header)
     records = 0
     if opening is not None:
-        # What precedes the segment is synced before the segment is made.
+        # All earlier records are synced before a new segment is created.
         data += encode_records((opening(),), first_index, first_index - 1, header.salt)
         records = 1
     try:
@@ -194,8 +196,7 @@ def create_segment(directory: Path, first_index: int, opening: OpeningRecord | N
 
 
 def cut(segment: Segment) -> None:
-    """Cut a torn last write off; none of it was ever acknowledged. Or zeros written ahead. What is
-    left is durable."""
+    """Truncate a torn, unacknowledged last write or preallocated zeros, and sync the rest."""
     if segment.torn_detail:
         _log.warning(
             "log_torn_write_removed",

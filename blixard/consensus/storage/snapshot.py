@@ -1,8 +1,8 @@
-"""The single-node engine's snapshots, read for the last time.
+"""Reads the snapshots of the earlier single-node engine during the upgrade to Raft.
 
-File: magic 8s | version u16 | reserved 6s | index u64 | length u64 | SHA-256 of the 32 bytes
-before and the data | data. Two were kept, and the log from the older one on, so that a newest one
-that has decayed costs a longer replay and no data.
+Format: magic 8s | version u16 | reserved 6s | index u64 | length u64 | SHA-256 of the preceding 32
+bytes and the data | data. That engine kept two snapshots and the log since the older snapshot, so
+corruption of the newest snapshot causes a longer replay but no data loss.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ class Snapshot:
 
 
 def newest_snapshot(directory: Path) -> Snapshot | None:
-    """The newest snapshot that is whole, or None when there is none.
+    """Return the newest valid snapshot, or None if there is none.
 
-    A damaged one is renamed aside, and the one before it is taken; whether the log reaches back
-    that far is for the caller to see. Raises OSError, or `StorageError` when a sync fails.
+    A corrupt snapshot is renamed and the previous snapshot is used. The caller must check that the
+    log reaches back to that snapshot. Raises OSError, or `StorageError` if a sync fails.
     """
     for path in sorted(directory.glob("*.snapshot"), reverse=True):
         found = decode_snapshot(path.read_bytes())
@@ -48,7 +48,7 @@ def newest_snapshot(directory: Path) -> Snapshot | None:
 
 
 def decode_snapshot(content: bytes) -> Snapshot | str:
-    """The snapshot in a file's content, or one phrase saying why it is none."""
+    """Return the snapshot in a file's content, or a description of the problem."""
     start = HEAD.size + hashlib.sha256().digest_size
     if len(content) < start:
         return f"it is cut off after {len(content)} bytes"

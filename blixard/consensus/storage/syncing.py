@@ -1,4 +1,4 @@
-"""Syncs that either succeed, lack space, or end the process."""
+"""Syncs files and directories, treating every sync failure except a full disk as fatal."""
 
 from __future__ import annotations
 
@@ -30,28 +30,28 @@ def _fatal_unless_full(path: Path) -> Iterator[None]:
 
 
 def sync_file(fd: int, path: Path) -> None:
-    """Make a file durable. Raises OSError without space, `StorageError` for any other failure."""
+    """Make a file durable. Raises OSError if the disk is full, else `StorageError` on failure."""
     with _fatal_unless_full(path):
         os.fsync(fd)
 
 
 def sync_data(fd: int, path: Path) -> None:
-    """Make a file's content durable; raises as `sync_file` does."""
+    """Make a file's content durable. Raises the same errors as `sync_file`."""
     with _fatal_unless_full(path):
         os.fdatasync(fd)
 
 
 def sync_names(directory: Path) -> None:
-    """Make the names in ``directory`` durable; raises as `sync_file` does."""
+    """Make the entries of ``directory`` durable. Raises the same errors as `sync_file`."""
     with _fatal_unless_full(directory):
         sync_directory(directory)
 
 
 def make_directory(directory: Path) -> None:
-    """Create ``directory`` and its missing parents durably; each is private to its owner.
+    """Durably create ``directory`` and its missing parents, accessible only to the owner.
 
-    Raises OSError when it cannot be made, `StorageError` when a sync fails for another reason
-    than want of space.
+    Raises OSError if creation fails, and `StorageError` if a sync fails for a reason other than a
+    full disk.
     """
     missing: list[Path] = []
     current = directory
@@ -65,12 +65,12 @@ def make_directory(directory: Path) -> None:
 
 @contextmanager
 def publishing(path: Path) -> Iterator[int]:
-    """A new file to write to, which becomes ``path`` durably and at once when the block ends.
+    """Yield the descriptor of a temporary file that atomically and durably replaces ``path``.
 
-    When the block, the sync or the rename raises, nothing is left behind and what was there stays.
-    Where only the sync of the new name fails, the file is there, and may be gone after a power
-    loss. Raises OSError when it cannot be written, `StorageError` when a sync fails for another
-    reason than want of space.
+    If the block, the file sync or the rename fails, the temporary file is removed and ``path`` is
+    unchanged. If only the directory sync fails, the new file is in place but may not survive a
+    power loss. Raises OSError if writing fails, and `StorageError` if a sync fails for a reason
+    other than a full disk.
     """
     temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
     try:
@@ -89,7 +89,7 @@ def publishing(path: Path) -> Iterator[int]:
 
 @contextmanager
 def translated(directory: Path) -> Iterator[None]:
-    """Raise UNAVAILABLE for an OSError: what was to be written is not there, the rest is whole."""
+    """Convert an OSError into UNAVAILABLE: the write failed, but existing data is intact."""
     try:
         yield
     except OSError as error:

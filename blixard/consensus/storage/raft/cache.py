@@ -1,4 +1,4 @@
-"""Entries in memory: the end of the log always, older ones while they are being read."""
+"""Caches log entries in memory: the tail of the log, and older entries that were recently read."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES
 
 
 def size_of(entry: Entry) -> int:
-    """What an entry counts towards a limit in bytes."""
+    """Return the size that an entry counts towards a byte limit."""
     return len(entry.data) + ENTRY_OVERHEAD_BYTES
 
 
 class Tail:
-    """The last entries of the log, without a gap, as many as fit into ``limit`` bytes.
+    """The last consecutive entries of the log, up to ``limit`` bytes.
 
-    The last one written is there, whatever its size. Those that fall out are freed many at a time,
-    so that up to twice the limit may be held.
+    The last entry written is always cached, whatever its size. Evicted entries are freed in
+    batches, so memory use can reach twice the limit.
     """
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        # Entries before _start have fallen out.
+        # Entries before _start have been evicted but not yet freed.
         self._entries: list[Entry] = []
         self._start = 0
         self._bytes = 0
 
     def extend(self, entries: Sequence[Entry]) -> None:
-        """``entries``, at least one, end the log now; those from their first index on are gone."""
+        """Append one or more entries, replacing cached entries from their first index onwards."""
         self.cut(entries[0].index)
         self._entries += entries
         self._bytes += sum([len(entry.data) for entry in entries])
@@ -49,11 +49,11 @@ class Tail:
 
     @property
     def first(self) -> int | None:
-        """Index of the first entry here; None when there is none."""
+        """Index of the first cached entry, or None if the cache is empty."""
         return self._entries[self._start].index if len(self._entries) > self._start else None
 
     def slice(self, lo: int, hi: int) -> list[Entry]:
-        """Entries ``lo`` to ``hi`` (not included), all of which are here."""
+        """Return the entries in [lo, hi), all of which must be cached."""
         if lo >= hi:
             return []
         first = self._start + lo - self._entries[self._start].index
@@ -68,7 +68,7 @@ class Tail:
 
 
 class Recent:
-    """Entries that were read from disk lately, up to ``limit`` bytes; the longest unused go."""
+    """An LRU cache of entries read from disk, limited to ``limit`` bytes."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -76,7 +76,7 @@ class Recent:
         self._bytes = 0
 
     def run(self, lo: int, hi: int) -> list[Entry]:
-        """The entries from ``lo`` on that are here, before ``hi``, up to the first gap."""
+        """Return the cached entries in [lo, hi), stopping at the first miss."""
         found: list[Entry] = []
         for index in range(lo, hi):
             entry = self._entries.get(index)
@@ -87,7 +87,7 @@ class Recent:
         return found
 
     def put(self, entries: Sequence[Entry]) -> None:
-        """Keep ``entries`` for those who read the same next."""
+        """Add entries to the cache."""
         for entry in entries:
             if entry.index not in self._entries:
                 self._entries[entry.index] = entry
@@ -96,6 +96,6 @@ class Recent:
             self._bytes -= size_of(self._entries.popitem(last=False)[1])
 
     def clear(self) -> None:
-        """Forget everything: what was read may have been truncated since."""
+        """Empty the cache, because the cached entries may have been truncated from the log."""
         self._entries.clear()
         self._bytes = 0

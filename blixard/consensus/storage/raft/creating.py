@@ -1,7 +1,7 @@
-"""The first files of a member: for a new cluster, to join one, or from the single-node engine.
+"""Creates a member's initial files, for a new cluster, a join or a single-node upgrade.
 
-In each case the identity file is published last. Before that the directory is nobody's, and what
-an interrupted attempt left is thrown away by the next one.
+The identity file is always published last. Until then the directory belongs to no member, and the
+next attempt discards the files of an interrupted attempt.
 """
 
 from __future__ import annotations
@@ -35,24 +35,23 @@ from blixard.consensus.storage.raft.snapshots import Snapshots
 from blixard.consensus.storage.syncing import make_directory, sync_names, translated
 from blixard.model.errors import BlixardError, Code, invalid
 
-# Where a new cluster's log begins, on every founder alike. Not before its first entry: no entry
-# says who the founders are, so whoever joins must not be able to do with the entries alone. As it
-# is, nobody else has the one that the first snapshot stands for, and has to be sent a snapshot.
+# Every founding member starts with a snapshot at this index and term. No entry lists the founders,
+# so a joining node must not be able to catch up from entries only. Entry 1 exists only inside the
+# snapshot, which forces the leader to send a snapshot to every joining node.
 FOUNDED_INDEX, FOUNDED_TERM = 1, 1
 
 
 def create_founder(
     directory: Path, identity: Identity, conf_state: ConfState, state: Iterable[bytes]
 ) -> None:
-    """Make ``directory`` that of a member with which a new cluster begins.
+    """Initialize ``directory`` for a founding member of a new cluster.
 
-    :param conf_state: the members to begin with; where there are several, each founder is given
-        the same.
-    :param state: the state machine's data to begin with, in pieces; it becomes the first snapshot.
+    :param conf_state: the initial members; must be the same for all founders.
+    :param state: the state machine's initial data, in chunks. It becomes the first snapshot.
 
-    Raises INVALID_ARGUMENT where the member is no voter; FAILED_PRECONDITION when the directory is
-    in use, cannot be used or holds a log; UNAVAILABLE when there is no space. After UNAVAILABLE or
-    a stop in the middle it can be called again.
+    Raises INVALID_ARGUMENT if the member is not a voter, FAILED_PRECONDITION if the directory is in
+    use, is unusable or contains a log, and UNAVAILABLE if the disk is full. The call can be
+    repeated after UNAVAILABLE or a crash.
     """
     if identity.node_id not in conf_state.voters:
         raise invalid(
@@ -66,12 +65,11 @@ def create_founder(
 
 
 def create_joiner(directory: Path, identity: Identity, members: Iterable[int] = ()) -> None:
-    """Make ``directory`` that of a node which joins a cluster: it begins with nothing, and
-    learns from the leader who the members are.
+    """Initialize ``directory`` for a joining node, which gets all state from the cluster.
 
-    :param members: of the log, for an agent, which has to find one by itself.
+    :param members: the Raft members. Needed for an agent, which must contact a member itself.
 
-    Raises as `create_founder` does, but for INVALID_ARGUMENT.
+    Raises the same errors as `create_founder`, except INVALID_ARGUMENT.
     """
     known = SnapshotMeta(conf_state=ConfState(voters=tuple(sorted(members))))
     _create(directory, identity, known, (), HardState())
@@ -107,13 +105,13 @@ def build(
     *,
     before_identity: Callable[[], None] = lambda: None,
 ) -> None:
-    """Write a snapshot, a log that continues it, and at last the identity.
+    """Write a snapshot, then a log that continues from it, and finally the identity.
 
-    :param hard_state: that of the snapshot; its commit index grows with each of ``batches``.
-    :param before_identity: is done when all else is durable.
+    :param hard_state: the hard state at the snapshot. Its commit index advances with each batch.
+    :param before_identity: called once everything except the identity is durable.
 
-    The caller holds the lock, and knows that what an earlier attempt left may go. Raises
-    UNAVAILABLE without space.
+    The caller must hold the lock and must have checked that existing files can be discarded. Raises
+    UNAVAILABLE if the disk is full.
     """
     log_id = int.from_bytes(os.urandom(8), "little")
     with translated(directory):
@@ -131,7 +129,7 @@ def build(
 
 
 def clear(directory: Path) -> None:
-    """Delete what an attempt left that did not come to its end."""
+    """Delete the files of an interrupted attempt."""
     for part in (ENTRIES, STATES):
         left = list((directory / part).glob("*"))
         for path in left:
@@ -141,7 +139,7 @@ def clear(directory: Path) -> None:
 
 
 def _only_begun(directory: Path) -> bool:
-    """Whether nothing is here but what an interrupted attempt leaves: an empty log."""
+    """Return whether the directory has at most an empty log left by an interrupted attempt."""
     segments = list((directory / ENTRIES).glob("*.log"))
     states = [int(path.stem) for path in (directory / STATES).glob("*.snapshot")]
     return all(path.stat().st_size <= SEGMENT_START_BYTES for path in segments) and all(

@@ -1,4 +1,4 @@
-"""Where each entry of the log is on disk, and which term it has. In memory, 16 bytes an entry."""
+"""Indexes the disk location and term of each log entry, using 16 bytes of memory per entry."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ _RECORD_BYTES = RECORD_HEADER_BYTES + ENTRY_HEADER_BYTES
 
 
 class EntryIndex:
-    """Entries ``base + 1`` to ``last``. The term of ``base`` itself may be unknown (None)."""
+    """The index of entries ``base + 1`` to ``last``. ``base_term`` is None if unknown."""
 
     def __init__(self, base: int, base_term: int | None) -> None:
         self.reset(base, base_term)
 
     def reset(self, base: int, base_term: int | None) -> None:
-        """Drop every entry and go on after ``base``."""
+        """Drop all entries and continue after ``base``."""
         self.base = base
         self.base_term = base_term
         self._offsets = array("Q")
-        # _totals[k] bytes are in the entries up to k, counted from anywhere.
+        # _totals[k] is the cumulative size of the first k entries, from an arbitrary origin.
         self._totals = array("Q", [0])
         self._terms: Runs[int] = Runs()
         self._segments: Runs[Segment] = Runs()
@@ -40,11 +40,11 @@ class EntryIndex:
         return self.base + len(self._offsets)
 
     def extend(self, entries: Sequence[Entry], segment: Segment, offset: int) -> None:
-        """``entries``, at least one and in order, end the log now. They leave no gap; their records
-        lie end to end from ``offset`` on.
+        """Make ``entries`` the end of the log. Their consecutive records start at ``offset``.
 
-        One at or below ``base`` moves the base down: it is met while a log is read whose first
-        segments are deleted, and means that the entries seen so far had been truncated.
+        ``entries`` must be non-empty and ordered, and must leave no gap. An entry at or below
+        ``base`` lowers the base. That happens when replaying a log whose first segments were
+        deleted, and means that the entries seen so far had been truncated.
         """
         first = entries[0].index
         if first <= self.base:
@@ -57,7 +57,7 @@ class EntryIndex:
             self._offsets.append(offset)
             self._totals.append(total)
             offset += size + _RECORD_BYTES - ENTRY_OVERHEAD_BYTES
-        if entries[0].term == entries[-1].term:  # terms never fall along the log
+        if entries[0].term == entries[-1].term:  # terms never decrease along the log
             self._terms.set_from(first, entries[0].term)
         else:
             for entry in entries:
@@ -65,7 +65,7 @@ class EntryIndex:
         self._segments.set_from(first, segment)
 
     def cut(self, index: int) -> None:
-        """Drop the entries from ``index`` on, which is above the base."""
+        """Drop the entries from ``index`` onwards. ``index`` must be above the base."""
         if index <= self.last:
             place = index - self.base - 1
             del self._offsets[place:], self._totals[place + 1 :]
@@ -73,7 +73,7 @@ class EntryIndex:
             self._segments.cut(index)
 
     def compact(self, index: int) -> None:
-        """Drop the entries up to ``index``, one of which it is; its term stays known."""
+        """Drop the entries up to ``index``, which must exist, but remember its term."""
         self.base_term = self.term(index)
         count = index - self.base
         del self._offsets[:count], self._totals[:count]
@@ -82,7 +82,7 @@ class EntryIndex:
         self.base = index
 
     def term(self, index: int) -> int:
-        """The term of entry ``index``. Raises `Compacted` or `Unavailable`."""
+        """Return the term of entry ``index``. Raises `Compacted` or `Unavailable`."""
         if index > self.last:
             raise Unavailable(index)
         if index > self.base:
@@ -92,19 +92,22 @@ class EntryIndex:
         return self.base_term
 
     def first_segment(self) -> Segment | None:
-        """The segment of the first entry; None when there is none."""
+        """Return the segment of the first entry, or None if there are no entries."""
         return self._segments.at(self.base + 1) if self._offsets else None
 
     def within(self, lo: int, hi: int, max_bytes: int) -> int:
-        """Before which index entries from ``lo`` on are at most ``max_bytes``; at least one is."""
+        """Return the exclusive end of the prefix of [lo, hi) that fits in ``max_bytes``.
+
+        The prefix has at least one entry.
+        """
         start, end = lo - self.base, hi - self.base
         limit = self._totals[start - 1] + max_bytes
-        # The first place whose total is over the limit is the first one left out.
+        # The first position whose cumulative size exceeds the limit is the first excluded.
         fitting = bisect_left(self._totals, limit + 1, start, end)
         return self.base + max(fitting, min(start + 1, end))
 
     def extent(self, lo: int, hi: int) -> Extent:
-        """Where the entries from ``lo`` on lie, as far as they share a segment, before ``hi``."""
+        """Return the location of the longest prefix of [lo, hi) that is in a single segment."""
         segment = self._segments.at(lo)
         end = lo + 1
         while end < hi and self._segments.at(end) is segment:

@@ -1,4 +1,4 @@
-"""Entries that lie side by side in one segment, and how they are read."""
+"""Reads a range of consecutive entries from one segment."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ class Extent:
 
 
 def read_extent(extent: Extent) -> list[Entry]:
-    """Read the entries from disk, and check them again.
+    """Read the entries from disk and verify their checksums.
 
-    Raises INTERNAL where they have changed since they were written, `StorageError` where they
-    cannot be read, `Compacted` where their segment is deleted.
+    Raises INTERNAL if the entries are corrupt, `StorageError` if they cannot be read, and
+    `Compacted` if their segment has been deleted.
     """
     segment, start = extent.segment, extent.offsets[0]
     try:
         fd = os.open(segment.path, os.O_RDONLY)
     except FileNotFoundError:
-        raise Compacted(extent.first) from None  # deleted since we looked
+        raise Compacted(extent.first) from None  # deleted since the lookup
     except OSError as error:
         raise _unreadable(segment, error) from error
     try:

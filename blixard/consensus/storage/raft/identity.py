@@ -1,4 +1,4 @@
-"""Whose log it is: a file of its own, checked before anything else is opened."""
+"""Reads and writes the identity file, which is checked before the log or snapshots are opened."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ VERSION = 1
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
-    """One member of one cluster.
+    """Identifies one node of one cluster.
 
-    ``incarnation`` grows when a cluster that lost its majority is recovered: members of an
-    earlier one are strangers from then on. An ``agent`` is no member of the log: it follows one.
+    ``incarnation`` increases when a cluster is recovered after losing quorum. Nodes of an earlier
+    incarnation are rejected from then on. An ``agent`` follows a Raft member instead of being one.
     """
 
     cluster_id: str
@@ -32,19 +32,19 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     version: int
     identity: Identity
     log_id: str
-    """Drawn when the log was made, and repeated in it: files of two logs do not get mixed."""
+    """A random ID that is also stored in the log, to detect files mixed from different logs."""
 
 
 def write_identity(directory: Path, identity: Identity, log_id: int) -> None:
-    """Publish the identity; with it, the directory is a member's. Raises OSError."""
+    """Publish the identity file, which marks the directory as a member's. Raises OSError."""
     file = _File(version=VERSION, identity=identity, log_id=f"{log_id:016x}")
     write_sealed(directory / IDENTITY, file)
 
 
 def read_identity(directory: Path) -> tuple[Identity, int] | None:
-    """The identity and the log id, or None where there is none yet.
+    """Return the identity and the log ID, or None if there is no identity file.
 
-    Raises INTERNAL when the file is damaged.
+    Raises INTERNAL if the file is corrupt.
     """
     found = read_sealed(directory / IDENTITY, _File)
     if found is None:
@@ -61,10 +61,10 @@ def read_identity(directory: Path) -> tuple[Identity, int] | None:
 
 
 def change_role(directory: Path, *, agent: bool) -> None:
-    """Make a member of the log an agent, or the other way round; its files serve both.
+    """Convert a Raft member to an agent or the reverse. Both roles use the same files.
 
-    For when nobody has the directory open. Raises INTERNAL where the identity is damaged,
-    UNAVAILABLE without space.
+    The directory must not be open. Raises INTERNAL if the identity file is corrupt and UNAVAILABLE
+    if the disk is full.
     """
     found = read_identity(directory)
     assert found is not None, "only a node has a role"
@@ -74,13 +74,13 @@ def change_role(directory: Path, *, agent: bool) -> None:
 
 
 def check_identity(directory: Path, found: Identity, expected: Identity) -> None:
-    """Raise FAILED_PRECONDITION where the directory is another member's."""
+    """Raise FAILED_PRECONDITION if the directory belongs to another member."""
     for field in Identity.__struct_fields__:
-        here, wanted = getattr(found, field), getattr(expected, field)
-        if here != wanted:
+        actual, wanted = getattr(found, field), getattr(expected, field)
+        if actual != wanted:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{directory} belongs to {field} {here}, but this node is of {field} {wanted}: "
+                f"{directory} belongs to {field} {actual}, but this node is of {field} {wanted}: "
                 "give the node its own data directory, or move this one away and join anew",
                 field=field,
             )

@@ -1,16 +1,16 @@
-"""The data directory of a member, and what the single-node engine left in it.
+"""Defines the layout of a member's data directory, including files of the single-node engine.
 
 ::
 
-    lock                  held by the one process that has the directory open
-    identity              whose log it is; with it the directory is a member's
+    lock                  locked by the process that has the directory open
+    identity              the cluster and node IDs; marks the directory as a member's
     entries/*.log         the Raft log
     states/*.snapshot     the snapshots
-    incoming/             a snapshot on its way from the leader
+    incoming/             snapshots being received from the leader
 
-The single-node engine had ``log/*.log`` and ``snapshots/*.snapshot``. After the upgrade ``log``
-holds one file, which keeps that engine from beginning an empty log of its own beside this one: it
-refuses a log file whose name is no number.
+The earlier single-node engine used ``log/*.log`` and ``snapshots/*.snapshot``. After the upgrade,
+``log`` contains only a guard file. That engine rejects a log file with a non-numeric name, so the
+guard prevents an old version from starting an empty log in this directory.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ An older version must not be started on this directory: it would begin an empty 
 
 
 class DirectoryState(Enum):
-    """What a data directory holds."""
+    """The kind of log that a data directory contains."""
 
     EMPTY = "no log"  # for `create_founder` and `create_joiner`
     SINGLE_NODE = "the log of the single-node engine"  # for `upgrade_single_node`
@@ -47,7 +47,7 @@ class DirectoryState(Enum):
 
 
 def state_of(directory: Path) -> DirectoryState:
-    """What ``directory``, which need not exist, holds."""
+    """Return the kind of log in ``directory``, which need not exist."""
     if (directory / IDENTITY).exists():
         return DirectoryState.MEMBER
     return DirectoryState.SINGLE_NODE if old_segments(directory) else DirectoryState.EMPTY
@@ -55,7 +55,7 @@ def state_of(directory: Path) -> DirectoryState:
 
 @contextmanager
 def unusable(directory: Path) -> Iterator[None]:
-    """Raise FAILED_PRECONDITION where the system does not let us use the directory."""
+    """Convert an OSError from using the directory into FAILED_PRECONDITION."""
     try:
         yield
     except OSError as error:
@@ -65,18 +65,18 @@ def unusable(directory: Path) -> Iterator[None]:
 
 
 def old_segments(directory: Path) -> list[Path]:
-    """The single-node engine's log, oldest first."""
+    """Return the segment files of the single-node engine's log, oldest first."""
     return sorted(path for path in (directory / OLD_LOG).glob("*.log") if path.stem.isdigit())
 
 
 def put_guard(directory: Path) -> None:
-    """Keep the single-node engine away. Raises as `publishing` does."""
+    """Write the guard file that stops the single-node engine. Raises like `publishing`."""
     with publishing(directory / OLD_LOG / _GUARD) as fd:
         write_all(fd, _GUARD_TEXT)
 
 
 def lift_guard(directory: Path) -> None:
-    """Let the single-node engine's log be read again: an upgrade did not get to its end."""
+    """Remove an interrupted upgrade's guard file, so that the old log can be opened again."""
     (directory / OLD_LOG / _GUARD).unlink(missing_ok=True)
 
 

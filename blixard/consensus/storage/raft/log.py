@@ -1,7 +1,7 @@
-"""The Raft log of one member: hard state and entries, in records that are synced together.
+"""Stores a member's hard state and entries in one log, so that one sync covers both.
 
-One thread at a time writes. The reads that the core needs (`RaftLog.entries`, `RaftLog.term` and
-the indexes) may run in another thread beside it: they see a write once it is done.
+Only one thread may write at a time. The core's reads (`RaftLog.entries`, `RaftLog.term` and the
+indexes) may run concurrently in another thread and see a write once it has completed.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ _log = structlog.get_logger(__name__)
 
 
 class RaftLog:
-    """An open log directory; `RaftLog.create` and `RaftLog.open` make one."""
+    """An open Raft log directory, created by `RaftLog.create` or `RaftLog.open`."""
 
     def __init__(self, log: Log, view: LogView, recent_bytes: int) -> None:
         self._log = log
         self._view = view
         self._recent = Recent(recent_bytes)
-        self._generation = 0  # changes when entries that may be in `_recent` are replaced
+        self._generation = 0  # incremented when entries that may be in `_recent` are replaced
         self._lock = Lock()
 
     @classmethod
@@ -55,7 +55,7 @@ class RaftLog:
         hard_state: HardState,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> RaftLog:
-        """Make an empty log that goes on after ``start``, in a directory without segments."""
+        """Create an empty log that continues after ``start``, in a directory without segments."""
         view = LogView(log_id, TAIL_BYTES)
         view.begin(Checkpoint(log_id, hard_state, start.index, start.term))
         log = Log.open(
@@ -77,10 +77,10 @@ class RaftLog:
         recent_bytes: int = RECENT_BYTES,
         zero_bytes: int = ZERO_BYTES,
     ) -> RaftLog:
-        """Read and check the log, and make it continue the snapshot ``newest``.
+        """Read and verify the log, and align it with the snapshot ``newest``.
 
-        Raises INTERNAL where synced bytes have changed, files or entries are missing or the log
-        is another's; UNAVAILABLE without space.
+        Raises INTERNAL if synced data is corrupt, files or entries are missing, or the log belongs
+        to another member. Raises UNAVAILABLE if the disk is full.
         """
         if not any(directory.glob("*.log")):
             raise BlixardError(
@@ -114,7 +114,7 @@ class RaftLog:
         return opened
 
     def _join(self, directory: Path, newest: SnapshotMeta) -> None:
-        """Make the log continue ``newest``, and the hard state one that fits them both."""
+        """Align the log with the snapshot ``newest``, and the hard state with both."""
         entries = self._view.entries
         if newest.index < entries.base:
             raise BlixardError(
@@ -132,19 +132,19 @@ class RaftLog:
                 )
             entries.base_term = newest.term
         elif newest.index > entries.last or entries.term(newest.index) != newest.term:
-            # The snapshot came from the leader, and the stop was before the log followed it.
+            # The node crashed after storing the leader's snapshot but before resetting the log.
             _log.warning(
                 "log_behind_snapshot", last_index=entries.last, snapshot_index=newest.index
             )
             reset = Reset(newest.index, newest.term)
         elif entries.base_term is None:
-            # The entry before the first is not known any more. The snapshot covers the first
-            # as well, which can stand for it.
+            # The term of the entry before the first is unknown. The snapshot also covers the first
+            # entry, so make that entry the base.
             self._view.compact(entries.base + 1)
         self._settle(directory, newest, reset)
 
     def _settle(self, directory: Path, newest: SnapshotMeta, reset: Reset | None) -> None:
-        """Bring the hard state up to what the snapshot and the entries prove."""
+        """Advance the hard state to the term and commit index implied by snapshot and entries."""
         view = self._view
         state = view.hard_state
         last, last_term = (
@@ -159,8 +159,8 @@ class RaftLog:
                 f"but it ends with {last}. {REMEDY}",
             )
         term = max(state.term, last_term, newest.term)
-        # A write that was cut off by the stop may have left entries without the hard state that
-        # followed them. Had this node voted in their term, that was written before.
+        # A torn write may have left entries without their hard state. Clearing the vote in that
+        # case is safe: a vote in the entries' term would have been written earlier.
         state = HardState(
             term=term,
             vote=state.vote if term == state.term else 0,
@@ -197,11 +197,12 @@ class RaftLog:
         reset: Reset | None = None,
         held_by_others: bool = False,
     ) -> None:
-        """Write it all as one, with one fdatasync if any of it must survive; see `RaftStore.save`.
+        """Write the changes as one batch with at most one fdatasync. See `RaftStore.save`.
 
-        :param held_by_others: nothing of it must, but for a reset.
+        :param held_by_others: other nodes store this data, so entries, term and vote do not force a
+            sync. A reset is always synced.
 
-        Raises ValueError, and writes nothing, for what a correct core never asks for.
+        Raises ValueError, without writing anything, for changes that a correct core never makes.
         """
         view = self._view
         base = reset.index if reset else view.entries.base
@@ -229,10 +230,10 @@ class RaftLog:
             view.follow_batch(reset, entries, hard_state, written)
 
     def compact(self, index: int) -> None:
-        """Drop the entries up to ``index``, which a durable snapshot covers.
+        """Drop the entries up to ``index``, which a durable snapshot must cover.
 
-        Segments in which no entry is wanted any more are deleted; what else they hold is in the
-        checkpoints of later ones. Raises OSError; the log is then whole, only longer on disk.
+        Segments without remaining entries are deleted. Their other content is summarized in the
+        checkpoints of later segments. Raises OSError; the log is then valid but longer on disk.
         """
         with self._lock:
             if index > self._view.entries.base:
@@ -246,10 +247,9 @@ class RaftLog:
             return self._view.entries.term(index)
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> list[Entry]:
-        """See `LogStorage`. Reads from disk what is not in memory.
+        """See `LogStorage`. Entries that are not cached are read from disk.
 
-        Raises INTERNAL where that has changed since it was written, `StorageError` where it
-        cannot be read.
+        Raises INTERNAL if those entries are corrupt and `StorageError` if they cannot be read.
         """
         with self._lock:
             hi = self._within(lo, hi, max_bytes)
@@ -271,7 +271,7 @@ class RaftLog:
         return [*found, *read, *newer]
 
     def _within(self, lo: int, hi: int, max_bytes: int) -> int:
-        """``hi``, or less where the entries would be more than ``max_bytes``."""
+        """Return ``hi``, lowered if the entries would exceed ``max_bytes``."""
         index = self._view.entries
         if lo <= index.base:
             raise Compacted(lo)
@@ -280,5 +280,5 @@ class RaftLog:
         return index.within(lo, hi, max_bytes)
 
     def close(self) -> None:
-        """Close the files. What `save` said is durable is on disk already."""
+        """Close the files. Everything that `save` had to sync is already on disk."""
         self._log.close()

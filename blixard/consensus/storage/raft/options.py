@@ -1,4 +1,4 @@
-"""What a member's store can be told."""
+"""Defines the tuning options of a member's store."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from blixard.consensus.storage.raft.log import RECENT_BYTES, TAIL_BYTES, ZERO_BY
 
 
 class StoreOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Sizes in bytes; each is a bound, none a target."""
+    """Sizes in bytes. Each is an upper bound, not a target."""
 
     segment_bytes: int = SEGMENT_BYTES
-    """Size from which on the log begins a new segment file."""
+    """Segment size at which the log starts a new segment file."""
 
     tail_bytes: int = TAIL_BYTES
-    """Entries at the end of the log that are kept in memory."""
+    """Size of the in-memory cache of the last entries of the log."""
 
     recent_bytes: int = RECENT_BYTES
-    """Older entries that are kept in memory after they were read from disk."""
+    """Size of the in-memory cache of older entries that were read from disk."""
 
     zero_bytes: int = ZERO_BYTES
-    """Zeros written ahead of the log's end, so that the file seldom grows."""
+    """Zeros preallocated after the end of the log, so that the file rarely has to grow."""

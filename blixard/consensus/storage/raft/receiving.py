@@ -1,9 +1,9 @@
-"""A snapshot that comes from the leader in pieces, over connections that break.
+"""Receives a snapshot from the leader in pieces and resumes interrupted transfers.
 
-Directory: ``incoming.part``, the file so far, and ``progress``, which says what it is to become
-and how much of it is surely on the disk. Both stay over a restart; another snapshot replaces
-them. The file counts only when all of it is there and has the SHA-256 that was promised: then it
-becomes ``INDEX-SHA256.whole``, which no other snapshot touches while it waits to be installed.
+``incoming.part`` holds the data received so far. ``progress`` records the offer and how many bytes
+are durable. Both files survive a restart and are replaced if another snapshot is offered. Once the
+data is complete and matches the offered SHA-256, the file is renamed to ``INDEX-SHA256.whole``.
+Other transfers leave that file untouched while it waits to be installed.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ _log = structlog.get_logger(__name__)
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
-    """What the leader has: the snapshot's meta, and which bytes it is."""
+    """A snapshot offered by the leader: its metadata, size and checksum."""
 
     meta: SnapshotMeta
     ref: SnapshotRef
 
 
 class _Progress(msgspec.Struct, frozen=True, kw_only=True):
-    """``sha256`` is that of the first ``offset`` bytes, which are on the disk."""
+    """The first ``offset`` bytes are durable and have the checksum ``sha256``."""
 
     offer: Offer
     offset: int
@@ -53,12 +53,12 @@ class _Progress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Receiver:
-    """One snapshot on its way in. Blocking; from one thread at a time."""
+    """Receives one snapshot. Methods block and must be called from one thread at a time."""
 
     def __init__(self, directory: Path, offer: Offer) -> None:
-        """Go on where an earlier receiver of the same offer stopped, else begin.
+        """Resume an earlier transfer of the same offer, or start a new transfer.
 
-        Raises INVALID_ARGUMENT for an offer that can be no snapshot, UNAVAILABLE without space.
+        Raises INVALID_ARGUMENT for a malformed offer and UNAVAILABLE if the disk is full.
         """
         if offer.ref.size <= DIGEST_BYTES or len(offer.ref.sha256) != DIGEST_BYTES:
             raise invalid("ref", f"{offer.ref.size} bytes with that checksum are no snapshot")
@@ -74,15 +74,15 @@ class Receiver:
 
     @property
     def offset(self) -> int:
-        """How many bytes are here: where the leader is to go on."""
+        """The number of bytes received so far, which is where the leader must resume."""
         return self._offset
 
     def write(self, offset: int, piece: bytes) -> None:
-        """Add the bytes that stand at ``offset``.
+        """Append a piece that starts at ``offset`` in the snapshot.
 
-        Raises CONFLICT when that is not `offset` (a piece was lost or came twice),
-        INVALID_ARGUMENT for more bytes than were promised, UNAVAILABLE without space; `offset`
-        then says where to go on. Raises `StorageError` when a sync fails.
+        Raises CONFLICT if ``offset`` is not the expected offset (a piece was lost or duplicated),
+        INVALID_ARGUMENT if the piece exceeds the offered size, and UNAVAILABLE if the disk is full.
+        The `offset` property then gives the resume point. Raises `StorageError` if a sync fails.
         """
         if offset != self._offset:
             raise BlixardError(
@@ -96,7 +96,7 @@ class Receiver:
                 "piece", f"it ends after the {self.offer.ref.size} bytes that were promised"
             )
         if not piece:
-            # The only one that fits where the snapshot is whole already, and has no open file.
+            # An already complete snapshot accepts only an empty piece, and has no open file.
             return
         with translated(self._directory):
             try:
@@ -109,10 +109,10 @@ class Receiver:
                 raise
 
     def finish(self) -> SnapshotFile:
-        """Verify the whole and make it durable; it may then be installed.
+        """Verify the complete snapshot and make it durable, so that it can be installed.
 
-        Raises FAILED_PRECONDITION while bytes are missing, INTERNAL when they are not those that
-        were promised: they are gone then, and the leader has to begin again.
+        Raises FAILED_PRECONDITION if bytes are missing. Raises INTERNAL if the data does not match
+        the offer. The data is then discarded and the leader must start again.
         """
         if self._offset < self.offer.ref.size:
             raise BlixardError(
@@ -132,7 +132,7 @@ class Receiver:
         return found
 
     def close(self) -> None:
-        """Stop for now, keeping what is here for another receiver of the same offer."""
+        """Close the file, keeping the data so that a transfer of the same offer can resume."""
         if self._fd < 0:
             return
         try:
@@ -142,14 +142,14 @@ class Receiver:
             self._let_go()
 
     def discard(self) -> None:
-        """Throw away what is here and not yet whole."""
+        """Discard the partial data of this transfer."""
         self._let_go()
         progress = read_sealed(self._directory / _PROGRESS, _Progress)
         if isinstance(progress, _Progress) and progress.offer == self.offer:
             _discard_part(self._directory)
 
     def _verified(self) -> SnapshotFile | str:
-        """The whole snapshot under its own name, durable; or what is wrong with it."""
+        """Verify and publish the snapshot. Return it, or a description of the problem."""
         if self._fd < 0:
             return received(self._directory, self.offer)
         self._save_progress()
@@ -162,9 +162,9 @@ class Receiver:
         return found
 
     def _resume(self) -> None:
-        """Open the file behind the bytes that are surely here."""
+        """Open the partial file and position it after the bytes known to be durable."""
         if self._whole.exists():
-            # An earlier receiver has come to the end.
+            # An earlier transfer already completed.
             self._offset = self.offer.ref.size
             return
         progress = read_sealed(self._directory / _PROGRESS, _Progress)
@@ -192,17 +192,17 @@ class Receiver:
         self._digest = hashlib.sha256()
 
     def _mark(self) -> None:
-        """What is here now is what a failed write goes back to."""
+        """Set the current offset as the rollback point for a failed write."""
         self._saved, self._saved_digest = self._offset, self._digest.copy()
 
     def _go_back(self) -> None:
-        """Cut off what may not be on the disk."""
+        """Truncate the data that may not be durable."""
         self._offset, self._digest = self._saved, self._saved_digest.copy()
         os.ftruncate(self._fd, self._offset)
         os.lseek(self._fd, self._offset, os.SEEK_SET)
 
     def _rehash(self, keep: int, expected: bytes) -> bool:
-        """Whether the first ``keep`` bytes are those that the progress file speaks of."""
+        """Return whether the first ``keep`` bytes match the checksum in the progress file."""
         os.lseek(self._fd, 0, os.SEEK_SET)
         while self._offset < keep and (
             piece := os.read(self._fd, min(PIECE_BYTES, keep - self._offset))
@@ -215,7 +215,7 @@ class Receiver:
         self._offset += len(piece)
 
     def _save_progress(self) -> None:
-        """Make the bytes durable first, then what is said of them."""
+        """Sync the data first and then write the progress file that describes it."""
         sync_data(self._fd, self._part)
         progress = _Progress(offer=self.offer, offset=self._offset, sha256=self._digest.digest())
         write_sealed(self._directory / _PROGRESS, progress)
@@ -228,8 +228,10 @@ class Receiver:
 
 
 def discard_stale(directory: Path, index: int) -> None:
-    """Delete what brings nothing beyond ``index``, and a part that cannot be gone on with. For
-    when no receiver is at work."""
+    """Delete received snapshots at or below ``index``, and partial data that cannot be resumed.
+
+    No receiver may be active.
+    """
     progress = read_sealed(directory / _PROGRESS, _Progress)
     if not isinstance(progress, _Progress) or progress.offer.meta.index <= index:
         _discard_part(directory)
@@ -237,8 +239,10 @@ def discard_stale(directory: Path, index: int) -> None:
 
 
 def discard_whole(directory: Path, index: int) -> None:
-    """Delete the whole snapshots that bring nothing beyond ``index``, of which none will be
-    installed any more; a part that is being received stays."""
+    """Delete complete snapshots at or below ``index``, which will never be installed.
+
+    A transfer in progress is not affected.
+    """
     for path in directory.glob(f"*{_WHOLE_SUFFIX}"):
         if int(path.name.partition("-")[0]) <= index:
             path.unlink(missing_ok=True)
@@ -250,14 +254,14 @@ def _discard_part(directory: Path) -> None:
 
 
 def whole_path(directory: Path, offer: Offer) -> Path:
-    """Where the snapshot offered is once it is whole."""
+    """Return the path of the offered snapshot after it has been completely received."""
     return directory / f"{offer.meta.index:020d}-{offer.ref.sha256.hex()}{_WHOLE_SUFFIX}"
 
 
 def received(directory: Path, offer: Offer) -> SnapshotFile | str:
-    """The snapshot offered, where it is here and whole, or one phrase saying what is wrong.
+    """Return the offered snapshot if it is complete and valid, else a description of the problem.
 
-    Raises OSError when it cannot be read.
+    Raises OSError if the file cannot be read.
     """
     return _as_offered(whole_path(directory, offer), offer)
 

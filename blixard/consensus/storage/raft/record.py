@@ -1,26 +1,26 @@
-"""What the records of the Raft log say: the payloads inside `blixard.consensus.storage.record`.
+"""Encodes the Raft log's payloads, which are stored in `blixard.consensus.storage.record` records.
 
-Little endian, the first byte says which::
+Payloads are little endian, and the first byte gives the type::
 
     1 entry       entry kind u8 | reserved 6s | term u64 | index u64 | data
     2 hard state  reserved 7s | term u64 | vote u64 | commit u64
     3 reset       reserved 7s | index u64 | term u64
     4 checkpoint  reserved 7s | log id u64 | hard state as above | last index u64 | last term u64
 
-They are read in the order in which they were written, and a later one wins:
+Records are replayed in the order of writing, and later records override earlier records:
 
-- an *entry* ends the log: entries with its index or a higher one that came before it are gone.
-  So a conflicting suffix is truncated by writing what replaces it. Nothing is cut off or
-  overwritten, and there is no moment at which a power loss could leave half of a truncation.
-- a *hard state* replaces the one before it.
-- a *reset* empties the log, which goes on after the entry that it names: a snapshot came.
-- a *checkpoint* opens each segment and repeats what the records before it amount to, so that the
-  segments before it can be deleted once no entry in them is wanted.
+- An *entry* becomes the end of the log and discards earlier entries with the same or a higher
+  index. A conflicting suffix is thus truncated by appending its replacement. The file is never
+  truncated or overwritten for this, so a power loss cannot leave a partial truncation.
+- A *hard state* replaces the previous hard state.
+- A *reset* records an installed snapshot. The log is emptied and continues after the named entry.
+- A *checkpoint* starts each segment and summarizes all earlier records, so that earlier segments
+  can be deleted once their entries are no longer needed.
 
-One write holds a reset if any, then entries, then the hard state, so that whatever beginning of
-it survives has no commit index that points past the log. It may lack the one that came with the
-entries; what these prove without it is for `RaftLog.open` (a term) and the core (a change of the
-configuration that is in force) to see.
+One write contains an optional reset, then the entries, then the hard state. In this order, no
+surviving prefix of a write has a commit index beyond the end of the log. A prefix may lack the hard
+state that belongs to its entries. `RaftLog.open` then infers the term from the entries, and the
+core infers which configuration change must be committed.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ ENTRY_HEADER_BYTES = _ENTRY.size
 RESET_BYTES = _RESET.size
 
 SEGMENT_START_BYTES = SEGMENT_HEADER_BYTES + RECORD_HEADER_BYTES + _CHECKPOINT.size
-"""How long a segment is that holds nothing but its checkpoint."""
+"""The size of a segment that contains only its checkpoint."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """The log is empty and goes on after this entry, which a snapshot covers."""
+    """Empties the log, which continues after this entry. A snapshot covers the entry."""
 
     index: int
     term: int
@@ -56,7 +56,7 @@ class Reset:
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """What all records before this one amount to; ``log_id`` says whose they are."""
+    """A summary of all earlier records. ``log_id`` identifies the log that they belong to."""
 
     log_id: int
     hard_state: HardState
@@ -68,23 +68,23 @@ Payload = Entry | HardState | Reset | Checkpoint
 
 
 def encode_entries(entries: Sequence[Entry]) -> list[bytes]:
-    """The payloads of entries' records."""
+    """Return the record payload of each entry."""
     pack = _ENTRY.pack
     return [pack(_ENTRY_TAG, entry.kind, entry.term, entry.index) + entry.data for entry in entries]
 
 
 def encode_hard_state(state: HardState) -> bytes:
-    """The payload of a hard state's record."""
+    """Return the record payload of a hard state."""
     return _HARD_STATE.pack(_HARD_STATE_TAG, state.term, state.vote, state.commit)
 
 
 def encode_reset(reset: Reset) -> bytes:
-    """The payload of a reset's record."""
+    """Return the record payload of a reset."""
     return _RESET.pack(_RESET_TAG, reset.index, reset.term)
 
 
 def encode_checkpoint(point: Checkpoint) -> bytes:
-    """The payload of a segment's first record."""
+    """Return the record payload of a checkpoint, the first record of a segment."""
     state = point.hard_state
     return _CHECKPOINT.pack(
         _CHECKPOINT_TAG, point.log_id, state.term, state.vote, state.commit,
@@ -93,7 +93,7 @@ def encode_checkpoint(point: Checkpoint) -> bytes:
 
 
 def decode_payload(data: bytes) -> Payload | str:
-    """What a record says, or one phrase saying why nothing: a newer program wrote it."""
+    """Decode a payload, or describe why that failed; a newer version may have written it."""
     tag = data[0] if data else 0
     try:
         match tag:

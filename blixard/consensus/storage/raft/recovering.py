@@ -1,7 +1,7 @@
-"""A log begun anew by one member, after the majority of its cluster was lost.
+"""Creates a new single-voter log from one member's data after its cluster has lost quorum.
 
-The new log lies beside the old one until it is whole, and then takes its place; the old one is
-kept. It goes on where that ended, so that nobody who counts entries sees them go back.
+The new log is built in a separate directory and then replaces the old log, which is kept. The new
+log continues from the old log's last index, so indexes never go backwards.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ _READ_BYTES = 16 * 1024 * 1024
 
 
 def all_entries(store: RaftStore) -> Iterator[Entry]:
-    """Every entry after the newest snapshot, committed or not.
+    """Yield every entry after the newest snapshot, whether known to be committed or not.
 
-    What this member acknowledged may have been agreed on without its having heard of that.
+    An entry that this member acknowledged may have been committed without its knowledge.
     """
     newest, last = store.newest, store.last_index()
     index = store.first_index() if newest is None else newest.meta.index + 1
@@ -42,13 +42,13 @@ def all_entries(store: RaftStore) -> Iterator[Entry]:
 def create_alone(
     directory: Path, identity: Identity, *, after: SnapshotMeta, state: Iterable[bytes]
 ) -> None:
-    """Make ``directory`` that of the only voter of a new incarnation.
+    """Initialize ``directory`` for the only voter of a new incarnation of the cluster.
 
-    :param after: the entry that the log goes on from; its configuration means nothing.
-    :param state: the state machine's data to begin with, in pieces.
+    :param after: the entry from which the log continues. Its configuration is ignored.
+    :param state: the state machine's initial data, in chunks.
 
-    What an interrupted attempt left there is thrown away. Raises FAILED_PRECONDITION when the
-    directory is in use or cannot be used, UNAVAILABLE when there is no space.
+    Files of an interrupted attempt are discarded. Raises FAILED_PRECONDITION if the directory is in
+    use or unusable, and UNAVAILABLE if the disk is full.
     """
     voters = ConfState(voters=(identity.node_id,))
     first = SnapshotMeta(after.index + 1, after.term + 1, voters)
@@ -63,10 +63,10 @@ def create_alone(
 
 
 def put_in_place(fresh: Path, directory: Path, kept: Path) -> None:
-    """Keep what ``directory`` holds as ``kept``, and put ``fresh`` there.
+    """Rename ``directory`` to ``kept`` and then ``fresh`` to ``directory``.
 
-    Can be called again after a stop in the middle; ``directory`` is missing then. Raises
-    FAILED_PRECONDITION when it is in use, UNAVAILABLE or `StorageError` as all that writes.
+    Can be repeated after a crash between the two renames. Raises FAILED_PRECONDITION if the
+    directory is in use, and UNAVAILABLE or `StorageError` if a rename or sync fails.
     """
     assert state_of(fresh) is DirectoryState.MEMBER, "it is whole"
     with translated(directory):

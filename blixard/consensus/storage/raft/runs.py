@@ -1,4 +1,4 @@
-"""A value for each index, where neighbours mostly share theirs."""
+"""Provides a run-length encoded map from index to value."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 class Runs(Generic[T]):
-    """Maps every index from the first one set on to a value; costs one place a change of value."""
+    """Maps each index, from the first that was set, to a value. Stores one item per run."""
 
     __slots__ = ("_starts", "_values")
 
@@ -18,7 +18,7 @@ class Runs(Generic[T]):
         self._values: list[T] = []
 
     def set_from(self, index: int, value: T) -> None:
-        """Give ``index`` and all above it ``value``; those below keep theirs."""
+        """Map ``index`` and all higher indexes to ``value``, leaving lower indexes unchanged."""
         self.cut(index)
         if self._values and (self._values[-1] is value or self._values[-1] == value):
             return
@@ -26,20 +26,20 @@ class Runs(Generic[T]):
         self._values.append(value)
 
     def at(self, index: int) -> T:
-        """The value of ``index``. Raises IndexError before the first one set."""
+        """Return the value at ``index``. Raises IndexError if it precedes the first run."""
         place = bisect_right(self._starts, index) - 1
         if place < 0:
             raise IndexError(index)
         return self._values[place]
 
     def cut(self, index: int) -> None:
-        """Forget what was set at ``index`` and above."""
+        """Remove the runs that start at or after ``index``."""
         while self._starts and self._starts[-1] >= index:
             self._starts.pop()
             self._values.pop()
 
     def drop_before(self, index: int) -> None:
-        """Forget what only indexes below ``index`` need."""
+        """Remove the runs that end before ``index``."""
         place = bisect_right(self._starts, index) - 1
         if place > 0:
             del self._starts[:place], self._values[:place]

@@ -1,4 +1,4 @@
-"""Small files for people to read and for programs to check: one line of JSON and its SHA-256."""
+"""Reads and writes small, human-readable, checksummed files: one line of JSON and its SHA-256."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ T = TypeVar("T")
 
 
 def write_sealed(path: Path, value: msgspec.Struct) -> None:
-    """Make ``path`` hold ``value``, durably and at once; raises as `publishing` does."""
+    """Write ``value`` to ``path`` atomically and durably. Raises like `publishing`."""
     line = msgspec.json.encode(value) + b"\n"
     with publishing(path) as fd:
         write_all(fd, line + f"sha256 {hashlib.sha256(line).hexdigest()}\n".encode())
 
 
 def read_sealed(path: Path, kind: type[T]) -> T | str | None:
-    """What the file holds, None where there is none, or one phrase saying what is wrong with it.
+    """Return the file's value, None if the file is missing, or a description of the problem.
 
-    Raises OSError when it cannot be read.
+    Raises OSError if the file cannot be read.
     """
     try:
         content = path.read_bytes()

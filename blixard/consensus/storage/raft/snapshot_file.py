@@ -1,7 +1,8 @@
-"""One snapshot file: written and read in pieces, whole or not at all.
+"""Streams snapshot files to and from disk. A file is published atomically.
 
-File: magic 8s | version u16 | reserved u16 | length of the meta u32 | `SnapshotMeta` as msgpack |
-the state machine's data | SHA-256 of everything before it. The same bytes go to a follower.
+Format: magic 8s | version u16 | reserved u16 | length of the metadata u32 | `SnapshotMeta` as
+msgpack | the state machine's data | SHA-256 of all preceding bytes. A follower is sent the file
+unchanged.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ MAGIC = b"BLXDSNP\n"
 VERSION = 2
 PIECE_BYTES = 1024 * 1024
 
-# While a large file is written, its pages go to the disk in steps of this size: a single sync of
-# all of them at the end would hold up the log's syncs on the same file system.
+# A large file is synced in steps of this size. A single sync at the end would delay the log's syncs
+# on the same file system.
 SYNC_BYTES = 4 * 1024 * 1024
 
 DIGEST_BYTES = hashlib.sha256().digest_size
@@ -35,7 +36,7 @@ _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 
 
 class SnapshotRef(msgspec.Struct, frozen=True, array_like=True):
-    """Which bytes a snapshot is: the length of its file and the SHA-256 that ends it."""
+    """Identifies a snapshot's content by the size of its file and the SHA-256 at its end."""
 
     size: int
     sha256: bytes
@@ -43,7 +44,7 @@ class SnapshotRef(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFile:
-    """A whole snapshot file. ``data_offset`` is where the state machine's data begins."""
+    """A complete snapshot file. The state machine's data starts at ``data_offset``."""
 
     path: Path
     meta: SnapshotMeta
@@ -52,15 +53,15 @@ class SnapshotFile:
 
     @property
     def described(self) -> Snapshot:
-        """What a message says of it: in place of the state, an encoded `SnapshotRef`."""
+        """The `Snapshot` for a SNAP message, with an encoded `SnapshotRef` instead of the state."""
         return Snapshot(self.meta, _encoder.encode(self.ref))
 
     def data(self) -> Iterator[bytes]:
-        """The state machine's data, in pieces. Raises OSError."""
+        """Yield the state machine's data in pieces. Raises OSError."""
         return self._pieces(self.data_offset, self.ref.size - DIGEST_BYTES)
 
     def raw(self, offset: int = 0) -> Iterator[bytes]:
-        """The file from ``offset`` on, in pieces: what a follower gets. Raises OSError."""
+        """Yield the file's bytes from ``offset`` in pieces, for a follower. Raises OSError."""
         return self._pieces(offset, self.ref.size)
 
     def _pieces(self, start: int, end: int) -> Iterator[bytes]:
@@ -74,7 +75,7 @@ class SnapshotFile:
 
 
 def encode_head(meta: SnapshotMeta) -> bytes:
-    """What stands before the data."""
+    """Return the file header and metadata that precede the state machine's data."""
     encoded = _encoder.encode(meta)
     return _HEAD.pack(MAGIC, VERSION, 0, len(encoded)) + encoded
 
@@ -86,9 +87,10 @@ def write_snapshot(
     *,
     before_publishing: Callable[[], None] = lambda: None,
 ) -> SnapshotFile:
-    """Publish a snapshot at ``path``, one chunk in memory at a time.
+    """Publish a snapshot at ``path``, holding one chunk in memory at a time.
 
-    When it raises, as `publishing`, ``chunks`` or ``before_publishing`` do, what was there stays.
+    Errors from `publishing`, ``chunks`` or ``before_publishing`` propagate and leave any existing
+    file in place.
     """
     head = encode_head(meta)
     digest = hashlib.sha256(head)
@@ -109,9 +111,9 @@ def write_snapshot(
 
 
 def read_snapshot(path: Path) -> SnapshotFile | str:
-    """Check a file as a whole; the snapshot, or one phrase saying why it is none.
+    """Verify the entire file. Return the snapshot, or a description of the problem.
 
-    Raises OSError when it cannot be read.
+    Raises OSError if the file cannot be read.
     """
     size = path.stat().st_size
     with path.open("rb", buffering=0) as file:
@@ -133,7 +135,7 @@ def read_snapshot(path: Path) -> SnapshotFile | str:
 
 
 def read_head(content: bytes) -> tuple[SnapshotMeta, int] | str:
-    """The meta at the start of a file and where its data begins, or why there is none."""
+    """Return the metadata and data offset from a file's start, or a description of the problem."""
     if len(content) < _HEAD.size:
         return f"it is cut off after {len(content)} bytes"
     magic, version, _, length = _HEAD.unpack_from(content)

@@ -1,8 +1,11 @@
-"""The snapshots of one member: the two newest, and the log from the older one on.
+"""Manages a member's snapshot directory, in which files are named ``INDEX.snapshot``.
 
-So a newest one that has decayed costs a longer replay and no data. Directory: ``INDEX.snapshot``.
-The file of index 0 has no data: a member that joins begins with it, and it names nobody; or one
-that was taken over without a snapshot (see `upgrade`), and it names that one.
+The two newest snapshots are kept, along with the log since the older snapshot. Corruption of the
+newest snapshot therefore causes a longer replay but no data loss.
+
+A snapshot at index 0 has no data. A joining member starts with such a snapshot and an empty
+configuration. So does a node upgraded without a snapshot, with itself as the only voter (see
+`blixard.consensus.storage.raft.upgrade`).
 """
 
 from __future__ import annotations
@@ -35,27 +38,27 @@ _log = structlog.get_logger(__name__)
 
 
 class Snapshots:
-    """An open directory of snapshots. One thread may save one while another adopts one."""
+    """An open snapshot directory. `save` and `adopt` may run concurrently in two threads."""
 
     def __init__(self, directory: Path, newest: SnapshotFile) -> None:
         self._directory = directory
         self.newest = newest
-        # Held while a snapshot is published and the older ones go; not while one is written.
+        # Held while publishing a snapshot and deleting older snapshots, but not while writing.
         self._lock = Lock()
 
     @classmethod
     def create(cls, directory: Path, first: SnapshotMeta, chunks: Iterable[bytes]) -> Snapshots:
-        """Make the directory with one snapshot in it."""
+        """Create the directory and write the first snapshot."""
         make_directory(directory)
         return cls(directory, write_snapshot(snapshot_path(directory, first), first, chunks))
 
     @classmethod
     def open(cls, directory: Path) -> Snapshots:
-        """Find the newest whole snapshot, and remove what an interrupted save left.
+        """Find the newest valid snapshot and remove the files of an interrupted save.
 
-        A damaged one is renamed aside, kept for inspection until the next save, and the one
-        before it is taken; whether the log reaches back that far is for the caller to see.
-        Raises INTERNAL when none is whole.
+        A corrupt snapshot is renamed and kept for inspection until the next save, and the previous
+        snapshot is used. The caller must check that the log reaches back to that snapshot. Raises
+        INTERNAL if no snapshot is valid.
         """
         make_directory(directory)
         remove_temporaries(directory)
@@ -75,10 +78,10 @@ class Snapshots:
         )
 
     def save(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
-        """Make the state after ``meta.index`` durable, and drop all but the newest `KEPT`.
+        """Save the state after ``meta.index`` durably and keep only the newest `KEPT` snapshots.
 
-        Raises as `write_snapshot` does, or `Compacted` where a newer one is here when it is
-        written; what was there stays.
+        Raises like `write_snapshot`, or `Compacted` if a newer snapshot exists by the time the
+        write finishes. Existing snapshots are then unchanged.
         """
 
         def begin_publishing() -> None:
@@ -98,10 +101,10 @@ class Snapshots:
         return saved
 
     def adopt(self, received: SnapshotFile) -> None:
-        """Move in a snapshot that came from the leader and is durable; the others lose their use:
-        the log between them and it is not here.
+        """Move a durable snapshot received from the leader into the directory.
 
-        Adopting it again, after a stop in the middle, is the same.
+        Older snapshots become useless because the entries between them and this snapshot are
+        missing. Safe to repeat after a crash.
         """
         path = snapshot_path(self._directory, received.meta)
         with self._lock:
@@ -111,13 +114,13 @@ class Snapshots:
             self.newest = SnapshotFile(path, received.meta, received.ref, received.data_offset)
 
     def forget_older(self) -> None:
-        """Delete every snapshot but the newest; for after the log has followed it."""
+        """Delete all snapshots but the newest. Call only after the log has been reset to it."""
         with self._lock:
             self._prune(1)
 
     @property
     def oldest_index(self) -> int:
-        """The index of the oldest snapshot kept: entries after it may still be needed."""
+        """The index of the oldest retained snapshot. Entries after it may still be needed."""
         with self._lock:
             return int(_paths(self._directory)[0].stem)
 
@@ -129,10 +132,10 @@ class Snapshots:
 
 
 def snapshot_path(directory: Path, meta: SnapshotMeta) -> Path:
-    """Where in ``directory`` a snapshot belongs."""
+    """Return the path of a snapshot in ``directory``."""
     return directory / f"{meta.index:020d}{_SUFFIX}"
 
 
 def _paths(directory: Path) -> list[Path]:
-    """The published snapshots, oldest first."""
+    """Return the paths of the published snapshots, oldest first."""
     return sorted(directory.glob(f"*{_SUFFIX}"))

@@ -1,12 +1,12 @@
-"""Everything that a member of a Raft cluster keeps: identity, hard state, entries, snapshots.
+"""Provides `RaftStore`, which stores a member's identity, hard state, entries and snapshots.
 
-`RaftStore` is what the driver writes to and what the core reads from (`LogStorage`). All methods
-block on the disk. `RaftStore.save` and `RaftStore.compact` are called from one thread, the log's;
-`RaftStore.save_snapshot` and a `Receiver` may be at work in one other thread beside it; and the
-reads of `LogStorage` may come from anywhere at any time: they see a `save` once it has returned.
+The driver writes to the store, and the core reads from it through `LogStorage`. Methods block on
+disk I/O. `RaftStore.save` and `RaftStore.compact` must be called from the log thread.
+`RaftStore.save_snapshot` and a `Receiver` may run concurrently in one other thread. `LogStorage`
+reads may come from any thread at any time and see a `save` once it has returned.
 
-A `StorageError` from any of them means that it is not known what the disk holds: the process must
-end without another word to it, and without answering anybody.
+After a `StorageError` from any method, the disk's contents are unknown. The process must exit
+without further disk I/O and without responding to any request.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _DEFAULTS = StoreOptions()
 
 
 class RaftStore:
-    """An open data directory; `RaftStore.open` makes one. Is a `LogStorage`."""
+    """An open data directory, created by `RaftStore.open`. Implements `LogStorage`."""
 
     def __init__(
         self,
@@ -79,14 +79,14 @@ class RaftStore:
         expected: Identity | None = None,
         options: StoreOptions = _DEFAULTS,
     ) -> RaftStore:
-        """Lock, check and recover a member's directory; holds nothing when it raises.
+        """Lock, verify and recover a member's directory. Releases the lock on failure.
 
-        A torn last write is cut off: none of it was acknowledged.
+        A torn last write is truncated, which is safe because it was never acknowledged.
 
-        :param expected: who this node is; None: whoever the directory says.
+        :param expected: the identity of this node, or None to accept the stored identity.
 
-        Raises FAILED_PRECONDITION when the directory is in use, cannot be used, or is no member's
-        or another's; INTERNAL when it is damaged; UNAVAILABLE when there is no space.
+        Raises FAILED_PRECONDITION if the directory is in use, unusable, uninitialized or another
+        member's, INTERNAL if it is corrupt, and UNAVAILABLE if the disk is full.
         """
         with unusable(directory):
             make_directory(directory)
@@ -130,18 +130,20 @@ class RaftStore:
         )
         return cls(directory, lock, identity, log, snapshots)
 
-    # What the core reads: see `LogStorage`.
+    # Reads by the core. See `LogStorage`.
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """The hard state, and the configuration as of the newest snapshot: start the core with
-        ``Config.applied`` at its index, and it gives the committed entries after it again."""
+        """Return the hard state and the configuration of the newest snapshot.
+
+        Start the core with ``Config.applied`` set to that snapshot's index, so that the core
+        delivers the later committed entries again.
+        """
         return self._log.hard_state, self._snapshots.newest.meta.conf_state
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> Sequence[Entry]:
-        """See `LogStorage`. What is not in memory is read from disk.
+        """See `LogStorage`. Entries that are not cached are read from disk.
 
-        Raises INTERNAL where that has changed since it was written, `StorageError` where it
-        cannot be read.
+        Raises INTERNAL if those entries are corrupt and `StorageError` if they cannot be read.
         """
         return self._log.entries(lo, hi, max_bytes)
 
@@ -158,9 +160,11 @@ class RaftStore:
         return self._log.last_index
 
     def snapshot(self) -> Snapshot:
-        """See `LogStorage`. The data is not the state but an encoded `SnapshotRef`: the driver
-        sends the bytes of `newest` beside the message, the other side receives them (`receive`)
-        before it gives the message to its core."""
+        """See `LogStorage`. The data is an encoded `SnapshotRef`, not the state.
+
+        The driver sends the bytes of `newest` separately. The recipient stores them with `receive`
+        before it passes the message to its core.
+        """
         newest = self.newest
         if newest is None:
             raise SnapshotUnavailable
@@ -168,12 +172,14 @@ class RaftStore:
 
     @property
     def newest(self) -> SnapshotFile | None:
-        """The newest snapshot; None in a member that joins, or was taken over without one, until it
-        has received or taken one."""
+        """The newest snapshot, or None if there is none with data.
+
+        Only a node that has joined or was upgraded without a snapshot can have none.
+        """
         newest = self._snapshots.newest
         return newest if newest.meta.index else None
 
-    # What the driver writes.
+    # Writes by the driver.
 
     def save(
         self,
@@ -183,21 +189,23 @@ class RaftStore:
         must_sync: bool,
         snapshot: Snapshot | None = None,
     ) -> None:
-        """Store what a `Ready` says, with one fdatasync of the log; durable when it returns.
+        """Store the contents of a `Ready` durably, with one fdatasync of the log.
 
-        ``entries`` replace what the log holds from their first index on; those that a snapshot
-        covers are passed over. ``snapshot``, which `receive` brought here, replaces the log before
-        that. Without ``must_sync`` a commit index that alone has moved is written but not synced.
+        ``snapshot``, which must have been stored by `receive`, replaces the log first. ``entries``
+        then replace existing entries from their first index onwards; entries that a snapshot covers
+        are skipped. Without ``must_sync``, a change of only the commit index is not synced.
 
-        Raises UNAVAILABLE when there is no space. Then nothing may be sent or acknowledged, and the
-        same call can be made again: none of it is in the log, though ``snapshot`` may have come to
-        its place, which a start in between makes up for. Any size of an entry is taken that a
-        record can have: it is too late to refuse what a cluster has agreed on, so the driver holds
-        commands to `record.PAYLOAD_BYTES_MAX` before it proposes them.
+        Any entry size that a record can hold is accepted, because it is too late to reject an entry
+        that the cluster may have committed. The driver limits commands to
+        `blixard.consensus.storage.record.PAYLOAD_BYTES_MAX` before proposing them.
 
-        Raises ValueError for what a correct core never asks for (a term or vote taken back, a
-        committed entry replaced, a gap), FAILED_PRECONDITION for a snapshot that is not here, else
-        `StorageError`.
+        Raises UNAVAILABLE if the disk is full. Nothing may then be sent or acknowledged, and the
+        call can be repeated. The log is unchanged, but ``snapshot`` may already have been moved
+        into place; a restart handles that state.
+
+        Raises ValueError for changes that a correct core never makes (a reverted term or vote, a
+        replaced committed entry, a gap), FAILED_PRECONDITION if the snapshot has not been received,
+        and `StorageError` for other failures.
         """
         reset: Reset | None = None
         if snapshot is not None:
@@ -210,35 +218,34 @@ class RaftStore:
                 discard_whole(self._directory / INCOMING, snapshot.meta.index)
 
     def follow(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
-        """Store committed entries that a majority of others holds, as an agent: without a sync.
+        """Store committed entries on an agent, without a sync because a quorum stores them.
 
-        What a power loss takes of them is fetched again. Raises as `save` does.
+        Entries lost in a power failure are fetched again. Raises the same errors as `save`.
         """
         self._log.save(hard_state, entries, must_sync=False, held_by_others=True)
 
     def compact(self, index: int) -> None:
-        """Drop entries up to ``index`` which no snapshot kept needs.
+        """Drop the entries up to ``index``, but not beyond the oldest retained snapshot.
 
-        The log goes back to the older of the two snapshots, so that one that decays can be made
-        up for; ``index`` beyond that means up to there. Raises UNAVAILABLE where a file cannot be
-        deleted; the log is then whole, only longer.
+        Keeping the log since the older snapshot allows recovery if the newer snapshot is corrupt.
+        Raises UNAVAILABLE if a file cannot be deleted. The log is then still valid, only longer.
         """
         with translated(self._directory):
             self._log.compact(min(index, self._snapshots.oldest_index))
 
     def save_snapshot(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
-        """Make the applied state after ``meta.index`` durable, holding one chunk at a time.
+        """Save the applied state after ``meta.index`` durably, one chunk in memory at a time.
 
-        The log stays; `compact` trims it. Raises UNAVAILABLE when there is no space: what was
-        there stays. Raises `Compacted` where a newer snapshot is here, ValueError when the log
-        has another term at that index, `StorageError` when a sync fails.
+        Does not trim the log; `compact` does. Raises UNAVAILABLE if the disk is full, leaving
+        existing snapshots unchanged. Raises `Compacted` if a newer snapshot exists, ValueError if
+        the log has a different term at that index, and `StorageError` if a sync fails.
         """
         if meta.index < self._snapshots.newest.meta.index:
             raise Compacted(meta.index)
         self._check_term(meta)
         with translated(self._directory):
             saved = self._snapshots.save(meta, chunks)
-            # What the core installs is ahead of all that is applied here.
+            # The core only installs snapshots that are ahead of the applied index.
             discard_whole(self._directory / INCOMING, meta.index)
         return saved
 
@@ -253,18 +260,18 @@ class RaftStore:
             raise ValueError(f"entry {meta.index} has term {term}, the snapshot {meta.term}")
 
     def receive(self, offer: Offer) -> Receiver:
-        """Go on with, or begin, the reception of the snapshot that a leader offers.
+        """Start or resume receiving the snapshot that a leader offers.
 
-        What is here of another one is thrown away, but for those that are whole and may be on
-        their way through the core. After `Receiver.finish` the core may be given the message about
-        it. Raises as `Receiver` does.
+        Partial data of another snapshot is discarded. Complete snapshots are kept because the core
+        may be about to install them. Pass the SNAP message to the core only after
+        `Receiver.finish`. Raises the same errors as `Receiver`.
         """
         return Receiver(self._directory / INCOMING, offer)
 
     def set_incarnation(self, incarnation: int) -> None:
-        """Become a member of a later incarnation of the cluster, durably.
+        """Durably record that this node belongs to a later incarnation of the cluster.
 
-        Raises FAILED_PRECONDITION when it is not later, UNAVAILABLE without space.
+        Raises FAILED_PRECONDITION if the incarnation is not later, UNAVAILABLE if the disk is full.
         """
         if incarnation <= self.identity.incarnation:
             raise BlixardError(
@@ -278,14 +285,14 @@ class RaftStore:
         self.identity = identity
 
     def close(self) -> None:
-        """Close the log and let the directory go; a second call does nothing."""
+        """Close the log and unlock the directory. A second call does nothing."""
         if not self._closed:
             self._closed = True
             self._log.close()
             self._lock.release()
 
     def _adopt(self, snapshot: Snapshot) -> None:
-        """Move the received snapshot to its place; not when an attempt before did."""
+        """Move the received snapshot into place, unless an earlier attempt already did."""
         offer = Offer(meta=snapshot.meta, ref=_ref_decoder.decode(snapshot.data))
         newest = self._snapshots.newest
         if (newest.meta, newest.ref) == (offer.meta, offer.ref):

@@ -1,15 +1,20 @@
-"""From the directory of the single-node engine to the first log of a cluster of one.
+"""Converts the single-node engine's data directory into the Raft log of a one-node cluster.
 
-Entries keep their indexes and get term 1, for which the node is taken to have voted for itself,
-and all of them are committed: that engine acknowledged what was synced, and applied at a restart
-whatever its log held. The newest snapshot comes along, with the node as the only voter. Where there
-is none, an entry behind the old ones adds the node to the configuration, in which it is already: a
-member that joins later begins with the first entry and no members, and has to learn of this one.
+Entries keep their indexes and get term 1, in which the node is recorded as having voted for itself.
+All entries count as committed, because the old engine acknowledged every synced entry and applied
+its entire log at startup. The newest snapshot is carried over, with the node as the only voter. If
+there is no snapshot, a redundant entry that adds the node as a voter is appended. A member that
+joins later replays the log from an empty configuration and needs that entry.
 
-Old files stay as they are until all of that is durable. The steps: write snapshot and log; put up
-the guard that keeps the old engine away (see `layout`); publish the identity; delete the old
-files. A stop before the identity is published leads to another upgrade from the same files, one
-after it to the deletion at the next `RaftStore.open`.
+The old files are unchanged until the new files are durable. The steps are:
+
+1. Write the snapshot and the log.
+2. Write the guard file that stops the old engine (see `blixard.consensus.storage.raft.layout`).
+3. Publish the identity.
+4. Delete the old files.
+
+After a crash before step 3, the upgrade is repeated from the old files. After a crash following
+step 3, the next `RaftStore.open` deletes the old files.
 """
 
 from __future__ import annotations
@@ -57,12 +62,12 @@ _log = structlog.get_logger(__name__)
 
 
 def upgrade_single_node(directory: Path, identity: Identity) -> None:
-    """Take the single-node engine's log over; nothing happens where that is done already.
+    """Convert the single-node engine's log, unless it has already been converted.
 
-    Raises FAILED_PRECONDITION when the directory is in use, cannot be used, holds no such log or
-    belongs to another member; INTERNAL when the log is damaged; UNAVAILABLE when there is no
-    space: about as much again as the old files take. Whenever it raises, or is stopped, it can be
-    called again.
+    Raises FAILED_PRECONDITION if the directory is in use, is unusable, has no such log or belongs
+    to another member, and INTERNAL if the log is corrupt. Raises UNAVAILABLE if the disk is full;
+    the upgrade needs about as much free space as the old files occupy. The call can be repeated
+    after any error or crash.
     """
     with unusable(directory):
         make_directory(directory)
@@ -117,8 +122,10 @@ def _take_over(directory: Path, identity: Identity) -> None:
 
 
 def _batches(log: Log, after: int, node: int) -> Iterator[list[Entry]]:
-    """The old entries as entries of the Raft log, some at a time; and one that adds ``node`` where
-    no snapshot says that it is there."""
+    """Yield the old entries as batches of Raft entries.
+
+    If there is no snapshot to record the configuration, end with an entry that adds ``node``.
+    """
     batch: list[Entry] = []
     size = 0
     for record in log.entries(after):

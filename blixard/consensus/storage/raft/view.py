@@ -1,7 +1,7 @@
-"""What the log on disk amounts to, followed record by record.
+"""Maintains the in-memory state of the Raft log by replaying its records.
 
-Recovery shows it every record that it reads, a write every record that it has written: so what a
-running node believes and what it will find after a restart cannot differ.
+Recovery passes every record it reads to the view, and each write passes every record it wrote. The
+state of a running node therefore matches the state that it recovers after a restart.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from blixard.consensus.storage.segment import Segment
 
 
 class LogView:
-    """Hard state, entries, and where these are. Pure but for the memory it fills."""
+    """The hard state, the entry index and the cached tail of the log. Performs no I/O."""
 
     def __init__(self, log_id: int, tail_bytes: int) -> None:
         self.log_id = log_id
@@ -36,9 +36,10 @@ class LogView:
         self._begun = False
 
     def follow(self, payload: Payload, segment: Segment, offset: int) -> str:
-        """Take in one record; returns what is wrong with it, or nothing.
+        """Apply one record. Return a description of the problem, or '' if the record is valid.
 
-        A record that is wrong was written so or belongs elsewhere: its checksum is right.
+        The checksum has already passed, so an invalid record was written incorrectly or belongs to
+        another log.
         """
         match payload:
             case Entry():
@@ -67,7 +68,7 @@ class LogView:
         state: HardState | None,
         written: Written,
     ) -> None:
-        """Take in the records of one write, of which `objection` had none."""
+        """Apply the records of one write, which must have passed `objection`."""
         offset = written.offset
         if reset is not None:
             self.follow(reset, written.segment, offset)
@@ -86,36 +87,36 @@ class LogView:
         if not self._begun:
             self.begin(point)
             return ""
-        here = self.checkpoint()
-        if (point.last_index, point.last_term) != (here.last_index, here.last_term):
-            return f"it says {point}, but the records before it amount to {here}"
-        # Its hard state may be ahead: unsynced records can have been taken back before it.
+        replayed = self.checkpoint()
+        if (point.last_index, point.last_term) != (replayed.last_index, replayed.last_term):
+            return f"it says {point}, but the records before it amount to {replayed}"
+        # The checkpoint's hard state may be ahead if unsynced records before it were rolled back.
         if wrong := goes_back(self.hard_state, point.hard_state):
             return wrong
         self.hard_state = point.hard_state
         return ""
 
     def begin(self, point: Checkpoint) -> None:
-        """Take ``point`` for everything that was before."""
+        """Initialize the view from ``point``, which replaces all earlier records."""
         self._begun = True
         self.hard_state = point.hard_state
         self.entries.reset(point.last_index, point.last_term)
 
     def checkpoint(self) -> Checkpoint:
-        """What to begin a segment with."""
+        """Return the checkpoint with which to start a new segment."""
         last = self.entries.last
         return Checkpoint(self.log_id, self.hard_state, last, self.entries.term(last))
 
     def compact(self, index: int) -> None:
-        """Forget the entries up to ``index``, one of which it is."""
+        """Drop the entries up to ``index``, which must exist."""
         self.entries.compact(index)
         self.tail.drop_through(index)
 
 
 def goes_back(old: HardState, new: HardState) -> str:
-    """Why ``new`` may not replace ``old``, or nothing.
+    """Return the reason why ``new`` must not replace ``old``, or '' if it may.
 
-    The term and the commit index only grow, and a vote is cast once a term (Raft paper, 5.2).
+    The term and commit index never decrease, and a node votes once per term (Raft paper, 5.2).
     """
     if new.term < old.term:
         return f"term {new.term} comes after {old.term}"
@@ -129,7 +130,7 @@ def goes_back(old: HardState, new: HardState) -> str:
 def objection(
     view: LogView, reset: Reset | None, entries: Sequence[Entry], state: HardState
 ) -> str:
-    """Why these may not be written on top of what there is, or nothing."""
+    """Return the reason why these changes must not be written to the log, or '' if they may."""
     if wrong := goes_back(view.hard_state, state):
         return wrong
     last = reset.index if reset else view.entries.last
@@ -148,7 +149,7 @@ def objection(
 
 
 def _disordered(entries: Sequence[Entry]) -> str:
-    """Why these entries are no part of a log, or nothing."""
+    """Describe a gap or a decreasing term within the entries, or return ''."""
     first = entries[0].index
     if [entry.index for entry in entries] != list(range(first, first + len(entries))):
         return f"the entries from {first} on do not follow each other"
@@ -157,7 +158,7 @@ def _disordered(entries: Sequence[Entry]) -> str:
 
 
 def _overwrites(view: LogView, entries: Sequence[Entry]) -> str:
-    """Which committed entry would be replaced by another, if any."""
+    """Describe the committed entry that would be replaced or truncated, or return ''."""
     for entry in entries:
         if entry.index > view.hard_state.commit:
             break
@@ -171,7 +172,7 @@ def _overwrites(view: LogView, entries: Sequence[Entry]) -> str:
 def encode_batch(
     reset: Reset | None, entries: Sequence[Entry], state: HardState | None
 ) -> list[bytes]:
-    """The payloads of one write, in the order that `record` demands."""
+    """Return the payloads of one write in the required order: reset, entries, hard state."""
     payloads = [encode_reset(reset)] if reset is not None else []
     payloads += encode_entries(entries)
     if state is not None:
