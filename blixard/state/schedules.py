@@ -164,6 +164,7 @@ def _forgetting(
     table = state.runs
     for uuid, runs in state.runs.items():
         left = tuple(run for run in runs if run.schedule != schedule)
-        if len(left) < len(runs) and not but(state.vms[uuid]):
+        vm = state.vms.get(uuid)  # the removal of a node leaves the runs of its VMs behind
+        if len(left) < len(runs) and (vm is None or not but(vm)):
             table = table.insert(uuid, left) if left else table.remove(uuid)
     return replace(state, runs=table)
