@@ -82,7 +82,8 @@ class Contacts:
     def lost(self, node: str, problem: str, now: float) -> None:
         """Record a failed or ended connection, and schedule a retry with exponential backoff."""
         contact, holds = self.tried[node], self._is_holder[node]
-        pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**contact.failures)
+        doublings = min(contact.failures, 32)  # a float overflows after 1,024
+        pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**doublings)
         contact.failures += 1
         contact.problem = problem
         contact.is_met = False
