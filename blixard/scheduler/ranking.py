@@ -191,16 +191,6 @@ def wishes(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> Ma
     return found
 
 
-def _images(state: ClusterState, vm: VmRecord) -> list[tuple[frozenset[str], int]]:
-    """Return, for each image of a VM, the nodes that have it and the cost of fetching it."""
-    found = []
-    for sha256 in {sha256 for _, sha256 in vm.images}:
-        if (image := state.image_by_content(sha256)) is not None:
-            costs = FETCHED + image.size_bytes * FETCHED_GIB // 2**30
-            found.append((sources_of(state, sha256), costs))
-    return found
-
-
 def described(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Describe the factors of a node's rank, as far as the caller is authorized to see them."""
     parts = []

@@ -20,6 +20,7 @@ from blixard.scheduler import nics, restores
 from blixard.scheduler.plan import plan
 from blixard.scheduler.vms import Wish, given_fields
 from blixard.services import checks_images
+from blixard.services.audit import record_denied
 from blixard.services.core import Request
 from blixard.services.drawing import draw_uuid
 from blixard.services.fencing import Fence
@@ -125,7 +126,9 @@ class Return:
             message = (
                 f"{self._ctx.call.principal.describe()} may act for {', '.join(tenants)} alone"
             )
-            raise BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
+            denial = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
+            record_denied(self._ctx.core, self._ctx.call, denial)
+            raise denial
         if old is None:
             validate.tenant(asked or self.backup.tenant)
             return asked or self.backup.tenant

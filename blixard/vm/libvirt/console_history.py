@@ -90,5 +90,5 @@ async def send(log: Path, sockets: Sockets) -> None:
             files = packed(log)
             work = partial(parcel.send, connection, files, b"", going=lambda done, total: True)
             await in_own_thread(work, connection)
-    except BlixardError as error:
+    except (BlixardError, OSError) as error:
         _log.warning("the console's log %s stays behind: %s", log, error)
