@@ -1,27 +1,27 @@
-"""The audit log's record: who did what, when, and what came of it."""
+"""Audit log types: the record of one action, and the result of verifying a hash chain."""
 
 from __future__ import annotations
 
 from blixard.model.base import Value
 
 CHANGES, DENIED = "changes", "denied"
-"""The two chains: what was committed, the same on every node; what one node refused."""
+"""The two hash chains: committed changes (identical on all nodes) and one node's denied calls."""
 
 CALLER_MAX = 128
-"""Longest name, in bytes, that a caller may give itself."""
+"""Maximum length in bytes of the name that a caller declares for itself."""
 
 
 class AuditEvent(Value, frozen=True):
-    """One record of a chain. It never holds what could be secret: of VMs the fields' names alone.
+    """One audit record. It contains no secrets: for a VM, only field names are logged, not values.
 
-    `sequence` counts from 1 within `chain`. `principal` is who the daemon knows the caller to
-    be, `caller` what it calls itself. `method` is ``Service/Method``, or the command of a
-    daemon. `fields` names what was changed. `code` is ``ok`` or why it was refused. `index` is
-    the entry of the consensus log, 0 for a denied call. `count` is how often a denied call came
-    within the time that one record stands for. `hash` covers the rest, with it `previous`, the
-    hash of the record before. `tenant` is whose the resource is; empty in records of versions
-    before 0.6.0, and where it is the cluster's. `address` is the caller's IP address, where the
-    call came over the network and its caller is known.
+    `sequence` counts from 1 within `chain`. `principal` is the authenticated identity, and `caller`
+    is the name that the client declared. `method` is ``Service/Method``, or the name of a command
+    that a daemon issued. `fields` lists the changed fields. `code` is ``ok`` or the error code.
+    `index` is the Raft log index, or 0 for a denied call. `count` is the number of repeats of a
+    denied call in the period that the record covers. `hash` covers all other fields, including
+    `previous`, the hash of the preceding record. `tenant` owns the resource; it is empty for
+    cluster-wide resources and in records written before version 0.6.0. `address` is the caller's IP
+    address, if the call came over the network and the caller is known.
     """
 
     chain: str = ""
@@ -44,10 +44,11 @@ class AuditEvent(Value, frozen=True):
 
 
 class AuditChain(Value, frozen=True):
-    """What verifying a chain came to. `problem` names the first broken record; empty: whole.
+    """The result of verifying a hash chain.
 
-    `sequence` and `hash` are the last good record's. `first_sequence` is the first record that
-    was looked at: older ones were removed, or are in an archive.
+    `problem` describes the first broken record, and is empty if the chain is intact. `sequence` and
+    `hash` belong to the last valid record. `first_sequence` is the first record that was checked;
+    older records were removed or archived.
     """
 
     name: str = ""

@@ -1,4 +1,4 @@
-"""The base of every value that is stored, sent or compared."""
+"""Defines the base class of all values that are stored, sent or compared."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import msgspec
 
 
 class Value(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, gc=False):
-    """A frozen value. Mappings inside are never mutated after construction.
+    """An immutable value. Mappings inside it are never mutated after construction.
 
-    The garbage collector passes it over: what is frozen when it is made is in no cycle, and to look
-    at a hundred thousand records would take it a second in which nothing else is done.
+    Instances are not tracked by the garbage collector. An immutable value cannot be part of a
+    reference cycle, and scanning 100,000 records would block the process for a second.
     """

@@ -1,4 +1,4 @@
-"""Checksums as vendors publish them: bare, with a prefix, or as lines of a SHA256SUMS file."""
+"""Parses checksums as vendors publish them: bare, prefixed, or as lines of a SHA256SUMS file."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from blixard.model.base import Value
 from blixard.model.errors import invalid
 
 TEXT_BYTES_MAX = 1 << 20
-"""The longest list of checksums that is read."""
+"""Maximum size of a checksum list."""
 
 _BY_LENGTH = {32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512"}
 _KIND = r"(?P<kind>md5|sha-?1|sha(?:2?-)?(?:224|256|384|512))"
 _HEX = r"(?P<hex>[0-9a-f]{32,128})"
 _LINES = (
-    rf"(?:{_KIND}(?:sum)?[\s:=]+)?\\?{_HEX}(?:\s+\*?(?P<name>\S.*))?",  # GNU, and by itself
+    rf"(?:{_KIND}(?:sum)?[\s:=]+)?\\?{_HEX}(?:\s+\*?(?P<name>\S.*))?",  # GNU, or a bare digest
     rf"{_KIND} ?\((?P<name>.*)\) ?= ?{_HEX}",  # BSD, Fedora, openssl
 )
 _NAMES_SHOWN = 3
 
 
 class Checksums(Value, frozen=True):
-    """What a file's hashes are to be, in lower-case hexadecimal; '' where nothing is said."""
+    """The expected hashes of a file in lower-case hexadecimal; '' if not specified."""
 
     sha256: str = ""
     sha512: str = ""
@@ -35,30 +35,30 @@ class Checksums(Value, frozen=True):
 
 
 def is_url(text: str) -> bool:
-    """Whether a checksum is given as the address of a list."""
+    """Return whether a checksum argument is the URL of a checksum list."""
     return re.match(r"(?i)(sha\d+:)?https?://", text) is not None
 
 
 def list_url(text: str) -> str:
-    """That address, without the algorithm that Ansible's get_url has before it."""
+    """Return the URL of a checksum list without the algorithm prefix of Ansible's get_url."""
     return re.sub(r"(?i)^sha\d+:", "", text)
 
 
 def name_in(url: str) -> str:
-    """What a list calls the file that a URL names."""
+    """Return the file name in a URL, as a checksum list would spell it."""
     return unquote(re.split("[?#]", url)[0]).rpartition("/")[2]
 
 
 def decoded(data: bytes) -> str:
-    """The text of a list, whichever system saved it."""
+    """Decode a checksum list saved as UTF-8 or UTF-16."""
     wide = data.startswith((b"\xff\xfe", b"\xfe\xff"))
     return data.decode("utf-16" if wide else "utf-8-sig", "replace")
 
 
 def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
-    """The checksum that a text gives for a file: its one, or the one beside the file's name.
+    """Return the only checksum in `text`, or the checksum listed for `file_name`.
 
-    Lines that hold none are passed over, as the comments and the signature of a list are.
+    Lines without a checksum, such as comments and signatures, are ignored.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -82,11 +82,11 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
             f"the list has checksums of {len(names)} files ({listed}"
             f"{', ...' if len(names) > _NAMES_SHOWN else ''}), and {about}: give its line alone",
         )
-    for _, said, digits in entries:
-        if _BY_LENGTH.get(len(digits)) is None or said not in {"", _BY_LENGTH[len(digits)]}:
+    for _, stated, digits in entries:
+        if _BY_LENGTH.get(len(digits)) is None or stated not in {"", _BY_LENGTH[len(digits)]}:
             raise invalid(
                 field,
-                f"{len(digits)} hexadecimal digits are no {said or 'checksum'}: SHA-256 has 64, "
+                f"{len(digits)} hexadecimal digits are no {stated or 'checksum'}: SHA-256 has 64, "
                 "SHA-512 has 128",
             )
     for kind in ("sha256", "sha512"):
@@ -100,7 +100,7 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
 
 
 def _entry(line: str) -> tuple[str, str, str] | None:
-    """A line's file name without directories, the algorithm that it names, and its digits."""
+    """Parse a line into (file name without directories, named algorithm, hex digits)."""
     for pattern in _LINES if len(line) >= min(_BY_LENGTH) else ():
         if found := re.fullmatch(pattern, line.strip(), re.IGNORECASE | re.ASCII):
             kind = re.sub(r"2?-", "", (found["kind"] or "").lower())

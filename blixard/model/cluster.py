@@ -1,4 +1,4 @@
-"""Nodes, members and tokens as callers see them."""
+"""Public views of nodes, Raft members, tokens and certificates."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from blixard.model.member import MemberRole
 from blixard.model.placement import NodeLoad, NodeState
 
 CLOCKS_DIFFER_MS = 300_000
-"""How far the clocks of two hosts may differ without harm."""
+"""Maximum tolerated clock skew between two hosts."""
 
 
 class Role(StrEnum):
-    """What a token may do; the permissions of each are in blixard.security.policy."""
+    """The role of an API token. `blixard.security.policy` defines each role's permissions."""
 
     ADMIN = "admin"
     OPERATOR = "operator"
@@ -23,8 +23,10 @@ class Role(StrEnum):
 
 
 class Node(Value, frozen=True):
-    """A host that runs blixardd. `reason` says why it takes no VMs, `silent_since_ms` since when it
-    does not answer; 0 while it does.
+    """A host that runs blixardd.
+
+    `reason` explains why the node accepts no VMs. `silent_since_ms` is when the node became
+    unreachable, or 0 if it is reachable.
     """
 
     name: str = ""
@@ -44,11 +46,11 @@ class Node(Value, frozen=True):
 
 
 class Token(Value, frozen=True):
-    """An API token's record; the secret is never here. `expires_at_ms` 0 means never; of a revoked
-    one it is when that was.
+    """An API token, without its secret.
 
-    `tenants` are those that it may act for; empty for all. `delegated`: its role counts for their
-    tokens and their part of the audit log too.
+    `expires_at_ms` is 0 if the token never expires; for a revoked token it is the time of
+    revocation. `tenants` are the tenants that the token may act for; empty means all. If
+    `delegated` is true, the role also applies to those tenants' tokens and audit records.
     """
 
     id: str = ""
@@ -62,20 +64,21 @@ class Token(Value, frozen=True):
 
 
 class MemberState(StrEnum):
-    """What the leader sees of a member. Other nodes know it of themselves alone."""
+    """A member's state as the leader sees it. Other nodes know only their own state."""
 
-    JOINING = "joining"  # admitted, and not in the log's configuration yet
-    CATCHING_UP = "catching_up"  # lacks more of the log than is on its way
+    JOINING = "joining"  # admitted, but not yet in the Raft configuration
+    CATCHING_UP = "catching_up"  # lacks more log entries than are in flight
     READY = "ready"
     UNREACHABLE = "unreachable"
-    UNKNOWN = "unknown"  # seen from a node that does not lead; agents always
+    UNKNOWN = "unknown"  # reported by a node that is not the leader; always for agents
 
 
 class MemberClock(Value, frozen=True):
-    """How a member's clock differs: `ahead_ms` from that of most voters; where these do not agree,
-    from that of the node that answers.
+    """A member's clock skew.
 
-    `wrong`: most voters agree on another time, and the member takes no changes.
+    `ahead_ms` is relative to the majority of voters or, if the voters disagree, to the responding
+    node. `wrong` is true if a majority of voters agree on a different time; the member then accepts
+    no changes.
     """
 
     ahead_ms: int = 0
@@ -83,10 +86,11 @@ class MemberClock(Value, frozen=True):
 
 
 class Member(Value, frozen=True):
-    """A node that belongs to the cluster.
+    """A node's membership in the cluster.
 
-    `role` is what it is to be, `votes` whether it has a vote now; `missing_entries` is how much of
-    the log it lacks. `clock` is None where the node that answers does not know it.
+    `role` is the desired role, and `votes` is whether the member currently has a vote.
+    `missing_entries` is the number of log entries that the member lacks. `clock` is None if the
+    responding node does not know the skew.
     """
 
     name: str = ""
@@ -103,7 +107,7 @@ class Member(Value, frozen=True):
 
 
 class Enrolment(Value, frozen=True):
-    """An enrolment token's record; the secret is never here."""
+    """An enrolment token, without its secret."""
 
     id: str = ""
     role: MemberRole = MemberRole.VOTER
@@ -114,9 +118,9 @@ class Enrolment(Value, frozen=True):
 
 
 class Certificate(Value, frozen=True):
-    """An X.509 certificate. `serial` and `sha256`, of the whole in DER, are in hex.
+    """An X.509 certificate. `serial` and `sha256` (of the DER encoding) are hexadecimal.
 
-    `names` are the host names, addresses and URIs that it is good for.
+    `names` are the host names, addresses and URIs for which the certificate is valid.
     """
 
     serial: str = ""

@@ -1,6 +1,7 @@
-"""Commands: what consensus replicates. Each carries its decision, ids and time of proposal.
+"""Defines the commands in the Raft log and their encoding.
 
-`apply` reads no clock and draws nothing: whatever varies is in the command.
+Applying a command must be deterministic: `apply` reads no clock and generates no random values.
+Each command therefore carries its decision, its IDs and the time at which it was proposed.
 """
 
 from __future__ import annotations
@@ -35,94 +36,99 @@ from blixard.model.vm_recovery import (
 from blixard.model.volume import VolumeRecord, VolumeReport
 
 FEATURE_LEVEL = 13
-"""The newest command level this version knows. Rules of a level never change."""
+"""The newest feature level that this version supports. A level's rules never change."""
 MEMBERS_LEVEL = 3
-"""The command level from which the state knows who belongs to the cluster, and its own level."""
+"""Feature level from which the state records cluster membership and its own level."""
 TENANTS_LEVEL = 4
-"""The command level from which things belong to tenants, with quotas, and policies are kept."""
+"""Feature level that adds tenants, quotas and policies."""
 PLACING_LEVEL = 5
-"""The command level from which the state says where images are to be, and what started where."""
+"""Feature level from which the state records image placement and image usage per node."""
 TOKEN_NAMES_LEVEL = 5
-"""The command level from which no two good tokens have the same name."""
+"""Feature level from which valid tokens must have unique names."""
 SHARING_LEVEL = 6
-"""The command level from which a node's record says whether it shares images."""
+"""Feature level from which a node's record shows whether the node shares images."""
 FORGETTING_LEVEL = 7
-"""The command level from which tokens that ended long ago leave the state."""
+"""Feature level from which long-expired and long-revoked tokens are removed from the state."""
 CALLER_ADDRESS_LEVEL = 11
-"""The command level from which the audit log says from which address a change was asked for."""
+"""Feature level from which the audit log records the caller's IP address for a change."""
 CLOCKS_LEVEL = 8
-"""The command level from which a wrong clock of one member is no matter to the others: what is
-forgotten follows the state's age, and the state's clock can be put right."""
+"""Feature level from which one member's wrong clock does not affect the others: retention follows
+the state's age, and the state's clock can be corrected.
+"""
 IMAGE_NAMES_LEVEL = 8
-"""The command level from which an image's name stands for one content as long as a VM shows it."""
+"""Feature level from which an image name is bound to one content while a VM refers to it."""
 SOURCE_LEVEL = 11
-"""The command level from which an image's record says of which file it was made."""
+"""Feature level from which an image's record identifies its source file."""
 MENDING_LEVEL = 8
-"""The command level from which only who has a copy can have a damaged one, and the audit log tells
-of copies that were damaged and mended."""
+"""Feature level from which only a node that has an image replica can report it as damaged, and the
+audit log records damage and repair.
+"""
 SAVED_LEVEL = 8
-"""The command level from which a VM's report says that it is off with a saved memory."""
+"""Feature level from which a VM's report shows that it is stopped with saved memory."""
 USER_DATA_LEVEL = 8
-"""The command level from which the user-data of an existing VM can be replaced."""
+"""Feature level from which the user-data of an existing VM can be replaced."""
 SILENCE_LEVEL = 8
-"""The command level from which a node's record says that it does not answer."""
+"""Feature level from which a node's record shows that the node is unreachable."""
 POLICY_WORDS_LEVEL = 8
-"""The command level from which policies can speak of nodes, labels and the time."""
+"""Feature level from which policies can refer to nodes, labels and the time."""
 QUIET_LEVEL = 8
-"""The command level from which refusals say nothing of how many VMs others have."""
+"""Feature level from which error messages do not reveal other tenants' VM counts."""
 TELLING_LEVEL = 8
-"""The command level from which the audit log says whose a thing is, what was made and deleted, and
-to what tokens, policies and quotas changed."""
+"""Feature level from which the audit log records a resource's tenant, creations and deletions, and
+the new values of tokens, policies and quotas.
+"""
 DEFAULT_QUOTA_LEVEL = 8
-"""The command level from which there is a quota for tenants without one of their own."""
+"""Feature level that adds a default quota for tenants without their own."""
 TAKEN_LEVEL = 8
-"""The command level from which quotas count what running guests have, and not their specs alone."""
+"""Feature level from which quotas count the resources of running guests, not only specs."""
 PLATFORM_LEVEL = 9
-"""The command level from which VMs have a machine and a CPU that all members can give them."""
+"""Feature level from which VMs have a machine type and CPU that all nodes support."""
 TEAMS_LEVEL = 9
-"""The command level from which VMs can go to another tenant, tokens can be delegated, and the audit
-log says whose tokens changed."""
+"""Feature level that adds VM transfers between tenants, delegated tokens, and the tenants of
+changed tokens in the audit log.
+"""
 AUTOSTART_LEVEL = 9
-"""The command level from which a VM says whether it starts when its host has booted."""
+"""Feature level that adds the autostart settings of VMs."""
 ADDRESSES_LEVEL = 9
-"""The command level from which interfaces on network nat have addresses of the cluster's own."""
+"""Feature level from which the cluster assigns the addresses on network nat."""
 MOVING_LEVEL = 9
-"""The command level from which VMs move from node to node, and the state keeps operations."""
+"""Feature level that adds VM migration and operations."""
 PLACEMENT_LEVEL = 10
-"""The command level from which nodes have a capacity that counts, VMs say where they may go and
-have a home, and nodes are cordoned and drained."""
+"""Feature level that adds capacity limits, placement constraints, home nodes, cordon and drain."""
 HARDWARE_LEVEL = 11
-"""The command level from which VMs say what hardware they have: blixard.model.hardware."""
+"""Feature level that adds the virtual hardware settings in `blixard.model.hardware`."""
 CLONING_LEVEL = 11
-"""The command level from which VMs are cloned while they run, from snapshots, and with volumes."""
+"""Feature level that adds cloning of running VMs, from snapshots, and with volumes."""
 FORWARDS_LEVEL = 11
-"""The command level from which ports of a host are forwarded to interfaces on network nat."""
+"""Feature level that adds port forwarding from a host to interfaces on network nat."""
 WITNESSES_LEVEL = 12
-"""The command level from which manifests may be by BLAKE3, and an image's record says which nodes
-have found its manifest to be true."""
+"""Feature level from which image manifests may use BLAKE3, and an image's record lists the nodes
+that have confirmed its manifest.
+"""
 INTEGRITY_LEVEL = 13
-"""The command level from which the state records damaged disks, replicas and backups, and the
-leader enforces deadlines on operations."""
+"""Feature level from which the state records damaged disks, replicas and backups, and the leader
+enforces deadlines on operations.
+"""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
-    """The first command of a log. `result_window_ms`: how long results of ids are kept."""
+    """The first command of a log. `result_window_ms` is how long request results are kept."""
 
     cluster_id: str
     result_window_ms: int
 
 
 class PutNode(Value, frozen=True, tag="put_node"):
-    """A node describes itself."""
+    """Registers a node or updates its record. Proposed by the node itself."""
 
     node: NodeRecord
 
 
 class CreateVm(Value, frozen=True, tag="create_vm"):
-    """A new VM, complete with uuid, node, image and addresses of its interfaces.
+    """Creates a VM whose UUID, node, image and interface addresses are already chosen.
 
-    `volumes` are those of its disks that are new. `platform` is the cluster's first, made for this
-    VM; UNSET where there is one, or the VM needs none.
+    `volumes` are the volumes to create for its disks. `platform` is the cluster's first CPU
+    baseline, created for this VM; UNSET if a baseline exists or the VM needs none.
     """
 
     vm: VmRecord
@@ -131,17 +137,19 @@ class CreateVm(Value, frozen=True, tag="create_vm"):
 
 
 class ChangeVm(Value, frozen=True, tag="change_vm"):
-    """A new spec, a new power order, or both, decided on `expect_revision`.
+    """Changes a VM's spec, its desired power state, or both, if it is at `expect_revision`.
 
-    A spec with another `disk_mib` comes with the disk's new size, `disk_bytes`; 0 keeps it.
-    `volumes` are those of its disks that are new; `cdrom_sha256` is the content of its `cdrom`.
-    `new_name` renames the VM; `spec` has the name that it had so far. `user_data` is new
-    user-data, None for none at all; UNSET, and left out, where it stays as it is. A decision has
-    it in `spec`, to be sealed by who proposes it. `tenant` is whose the VM is from now on, with its
-    volumes and the images that nobody else needs: see :mod:`blixard.state.handover`. `platform` is
-    the number of the one that its guest gets from its next start on, 0 for none. `home` is the node
-    that it returns to from now on, '' for none. `again`: it was on before its host's boot, so that
-    no limit keeps it off. `drivers_sha256` is the content of its `drivers`.
+    If the spec changes `disk_mib`, `disk_bytes` is the new disk size; 0 keeps the size. `volumes`
+    are the volumes to create for its disks. `cdrom_sha256` and `drivers_sha256` identify the images
+    in `cdrom` and `drivers`. `new_name` renames the VM; `spec` still has the old name.
+
+    `user_data` is the new user-data, None to remove it, or UNSET to keep it. The scheduler leaves
+    the user-data in `spec`, and the proposer encrypts it into this field.
+
+    `tenant` transfers the VM to another tenant, with its volumes and the images that no other VM
+    needs: see :mod:`blixard.state.handover`. `platform` is the number of the CPU baseline to use
+    from the next start, or 0 for none. `home` is the new home node, or '' for none. `again` means
+    that the VM was running before its host rebooted, so no limit prevents the start.
     """
 
     uuid: str
@@ -163,14 +171,14 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     drivers_sha256: str | UnsetType = UNSET
 
     def drivers_after(self, vm: VmRecord) -> str | UnsetType:
-        """The content of the VM's second drive from then on; a disc that stays is the same."""
+        """Return the SHA-256 of the drivers image after the change; an unchanged disc keeps it."""
         return vm.drivers_sha256 if self.spec.drivers == vm.spec.drivers else self.drivers_sha256
 
 
 class DeleteVm(Value, frozen=True, tag="delete_vm"):
-    """Orders a VM's removal: its node stops it, removes it, and says RemoveVm.
+    """Requests a VM's deletion. The VM's node stops and removes it, then proposes RemoveVm.
 
-    Decided on `expect_revision`; 0 stands for any.
+    The VM must be at `expect_revision`; 0 matches any revision.
     """
 
     uuid: str
@@ -180,22 +188,23 @@ class DeleteVm(Value, frozen=True, tag="delete_vm"):
 
 
 class RemoveVm(Value, frozen=True, tag="remove_vm"):
-    """The owning node has removed every trace of a VM that was being deleted."""
+    """Reports that the VM's node has removed all resources of a VM that was being deleted."""
 
     uuid: str
 
 
 class ReportVm(Value, frozen=True, tag="report_vm"):
-    """The owning node says what it sees."""
+    """Reports a VM's observed state. Proposed by the VM's node."""
 
     uuid: str
     report: VmReport
 
 
 class PutImage(Value, frozen=True, tag="put_image"):
-    """Records an image, or new metadata, a new holder or another tenant of one.
+    """Records an image, or updates its metadata, replica nodes or tenant.
 
-    `owner` is the tenant that had the image when this was decided, or for which it is new.
+    `owner` is the tenant that owned the image when the command was proposed, or the tenant of a new
+    image.
     """
 
     image: ImageRecord
@@ -203,33 +212,33 @@ class PutImage(Value, frozen=True, tag="put_image"):
 
 
 class DropImage(Value, frozen=True, tag="drop_image"):
-    """Forgets an image; refused while a VM is built on it."""
+    """Deletes an image's record. Rejected while a VM is based on the image."""
 
     name: str
     version: str
 
 
 class CreateToken(Value, frozen=True, tag="create_token"):
-    """Admits a new API token."""
+    """Adds an API token."""
 
     token: TokenRecord
 
 
 class RevokeToken(Value, frozen=True, tag="revoke_token"):
-    """Refuses an API token from now on."""
+    """Revokes an API token."""
 
     id: str
 
 
 class SealVm(Value, frozen=True, tag="seal_vm"):
-    """The owning node replaces user-data that a log of 0.1.0 holds in the clear."""
+    """Encrypts user-data that a 0.1.0 log holds in clear text. Proposed by the VM's node."""
 
     uuid: str
     user_data: Sealed
 
 
 class ReportImage(Value, frozen=True, tag="report_image"):
-    """A node found its copy of a content damaged or gone, or whole again."""
+    """Reports that a node's image replica is damaged or missing, or is intact again."""
 
     sha256: str
     node: str
@@ -237,10 +246,10 @@ class ReportImage(Value, frozen=True, tag="report_image"):
 
 
 class NoteGuestAccess(Value, frozen=True, tag="note_guest_access"):
-    """Somebody is about to run a program in a guest, or to move a file; changes no state.
+    """Audits a command execution or file transfer in a guest before it happens. Changes no state.
 
-    It is in the log for the audit's sake, before it happens. `subject` names what it is about,
-    as in ``command=/bin/ls`` or ``path=/etc/motd``; never an argument, an input or a content.
+    `subject` identifies the target, as in ``command=/bin/ls`` or ``path=/etc/motd``. It never
+    contains arguments, input or file content.
     """
 
     uuid: str
@@ -248,7 +257,7 @@ class NoteGuestAccess(Value, frozen=True, tag="note_guest_access"):
 
 
 class CreateVmSnapshot(Value, frozen=True, tag="create_vm_snapshot"):
-    """Orders a snapshot; one of that name that failed is replaced. Decided on `expect_revision`."""
+    """Requests a snapshot of a VM at `expect_revision`. Replaces a failed snapshot of that name."""
 
     uuid: str
     expect_revision: int
@@ -257,7 +266,7 @@ class CreateVmSnapshot(Value, frozen=True, tag="create_vm_snapshot"):
 
 
 class DeleteVmSnapshot(Value, frozen=True, tag="delete_vm_snapshot"):
-    """Orders a snapshot's removal. Decided on `expect_revision`."""
+    """Requests the deletion of a snapshot of a VM at `expect_revision`."""
 
     uuid: str
     expect_revision: int
@@ -265,7 +274,7 @@ class DeleteVmSnapshot(Value, frozen=True, tag="delete_vm_snapshot"):
 
 
 class RevertVm(Value, frozen=True, tag="revert_vm"):
-    """Orders a VM back to a snapshot, and what its power is then. Decided on `expect_revision`."""
+    """Requests that a VM at `expect_revision` revert to a snapshot and then be in `power`."""
 
     uuid: str
     expect_revision: int
@@ -274,9 +283,9 @@ class RevertVm(Value, frozen=True, tag="revert_vm"):
 
 
 class ReportVmSnapshot(Value, frozen=True, tag="report_vm_snapshot"):
-    """The owning node says what became of a snapshot that was in the state `seen`.
+    """Reports a change of a snapshot that was in state `seen`. Proposed by the VM's node.
 
-    `gone`: it is removed; else `snapshot` is what it is now.
+    If `gone` is true, the snapshot was removed. Otherwise `snapshot` is its new record.
     """
 
     uuid: str
@@ -286,13 +295,13 @@ class ReportVmSnapshot(Value, frozen=True, tag="report_vm_snapshot"):
 
 
 class CreateVolume(Value, frozen=True, tag="create_volume"):
-    """A new volume, complete with uuid and node."""
+    """Creates a volume whose UUID and node are already chosen."""
 
     volume: VolumeRecord
 
 
 class ChangeVolume(Value, frozen=True, tag="change_volume"):
-    """A volume's new size, decided on `expect_revision`."""
+    """Resizes a volume that is at `expect_revision`."""
 
     name: str
     expect_revision: int
@@ -300,21 +309,21 @@ class ChangeVolume(Value, frozen=True, tag="change_volume"):
 
 
 class DeleteVolume(Value, frozen=True, tag="delete_volume"):
-    """Orders a volume's removal: its node removes the file and says RemoveVolume."""
+    """Requests a volume's deletion. Its node removes the file, then proposes RemoveVolume."""
 
     name: str
     expect_revision: int
 
 
 class RemoveVolume(Value, frozen=True, tag="remove_volume"):
-    """The owning node has removed a volume that was being deleted."""
+    """Reports that the volume's node has removed a volume that was being deleted."""
 
     name: str
     uuid: str
 
 
 class ReportVolume(Value, frozen=True, tag="report_volume"):
-    """The owning node says what it sees of a volume."""
+    """Reports a volume's observed state. Proposed by the volume's node."""
 
     name: str
     uuid: str
@@ -322,9 +331,9 @@ class ReportVolume(Value, frozen=True, tag="report_volume"):
 
 
 class GiveAddresses(Value, frozen=True, tag="give_addresses"):
-    """The owning node says which addresses a VM's interfaces on network nat have there, by MAC.
+    """Assigns addresses, keyed by MAC, to a VM's interfaces on network nat.
 
-    Decided on `expect_revision`.
+    Proposed by the VM's node. The VM must be at `expect_revision`.
     """
 
     uuid: str
@@ -333,8 +342,8 @@ class GiveAddresses(Value, frozen=True, tag="give_addresses"):
 
 
 class ReleaseVolumes(Value, frozen=True, tag="release_volumes"):
-    """The owning node saw that neither a VM's definition nor its guest has any disk that
-    `config_revision` does not name.
+    """Reports that neither a VM's domain definition nor its guest has a disk that is not part of
+    `config_revision`. Proposed by the VM's node.
     """
 
     uuid: str
@@ -342,13 +351,13 @@ class ReleaseVolumes(Value, frozen=True, tag="release_volumes"):
 
 
 class CloneMade(Value, frozen=True, tag="clone_made"):
-    """The owning node has copied the disk of a VM that is a clone."""
+    """Reports that the VM's node has finished copying the disks of a clone."""
 
     uuid: str
 
 
 class ImportVm(Value, frozen=True, tag="import_vm"):
-    """A new VM and the image that it is built on, which came with it in an archive.
+    """Creates a VM together with its base image, both imported from an archive.
 
     `volumes` and `platform` are as in CreateVm.
     """
@@ -360,22 +369,22 @@ class ImportVm(Value, frozen=True, tag="import_vm"):
 
 
 class CreateEnrolment(Value, frozen=True, tag="create_enrolment"):
-    """Lets hosts join by a new enrolment token."""
+    """Adds an enrolment token, with which hosts can join the cluster."""
 
     enrolment: EnrolmentRecord
 
 
 class RevokeEnrolment(Value, frozen=True, tag="revoke_enrolment"):
-    """Lets nobody join by an enrolment token from now on."""
+    """Revokes an enrolment token."""
 
     id: str
 
 
 class AdmitMember(Value, frozen=True, tag="admit_member"):
-    """A host becomes a member, and one use of the enrolment token that it showed is gone.
+    """Adds a host as a member, and consumes one use of its enrolment token.
 
-    `enrolment` is the token's id, empty for the founder, which admits itself. `level` is the
-    newest feature level that the host knows.
+    `enrolment` is the token's ID; it is empty for the bootstrap node, which admits itself. `level`
+    is the newest feature level that the host supports.
     """
 
     member: MemberRecord
@@ -384,7 +393,7 @@ class AdmitMember(Value, frozen=True, tag="admit_member"):
 
 
 class ChangeMember(Value, frozen=True, tag="change_member"):
-    """A member's new role or address; what is None stays."""
+    """Changes a member's role or address. A field that is None is left unchanged."""
 
     name: str
     role: MemberRole | None = None
@@ -392,11 +401,11 @@ class ChangeMember(Value, frozen=True, tag="change_member"):
 
 
 class RemoveMember(Value, frozen=True, tag="remove_member"):
-    """A learner is a stranger from now on, and its number `id` is refused for ever.
+    """Removes a learner from the cluster, and permanently rejects its member `id`.
 
-    `data_lost` says that what only this node has is gone: its VMs, its volumes, and images.
-    Without it a node that has any of these stays. `id` is 0 for a node that is no member any more
-    since the cluster was recovered without it.
+    `data_lost` accepts the loss of the VMs, volumes and images that only this node has. Without it,
+    a node that has any of them is not removed. `id` is 0 for a node that is no longer a member
+    because the cluster was recovered without it.
     """
 
     name: str
@@ -405,19 +414,19 @@ class RemoveMember(Value, frozen=True, tag="remove_member"):
 
 
 class ActivateLevel(Value, frozen=True, tag="activate_level"):
-    """Commands are written in this feature level from now on: every member knows it."""
+    """Activates a feature level that every member supports. Later commands use this level."""
 
     level: int
 
 
 class PutPolicy(Value, frozen=True, tag="put_policy"):
-    """Keeps an operator's policies under their name, in place of what it had."""
+    """Stores an operator's policies under a name, replacing any with that name."""
 
     policy: PolicyRecord
 
 
 class DropPolicy(Value, frozen=True, tag="drop_policy"):
-    """Forgets the policies of a name."""
+    """Deletes the policies stored under a name."""
 
     name: str
 
@@ -429,13 +438,13 @@ class PutQuota(Value, frozen=True, tag="put_quota"):
 
 
 class DropQuota(Value, frozen=True, tag="drop_quota"):
-    """Lets a tenant have as much as there is."""
+    """Removes a tenant's own quota."""
 
     tenant: str
 
 
 class PlaceImage(Value, frozen=True, tag="place_image"):
-    """Says anew where an image is to be, decided while it was `before`."""
+    """Sets an image's placement to `after`, if the placement is still `before`."""
 
     name: str
     version: str
@@ -444,7 +453,10 @@ class PlaceImage(Value, frozen=True, tag="place_image"):
 
 
 class HoldImage(Value, frozen=True, tag="hold_image"):
-    """A node has a content, verified as a whole. `manifest` is its manifest's digest, or empty."""
+    """Reports that a node has a fully verified image replica.
+
+    `manifest` is the digest of the image's manifest, or empty.
+    """
 
     sha256: str
     node: str
@@ -452,9 +464,9 @@ class HoldImage(Value, frozen=True, tag="hold_image"):
 
 
 class DropReplica(Value, frozen=True, tag="drop_replica"):
-    """A node wants to remove its copy of a content, and does so once this is accepted.
+    """Requests removal of a node's image replica. The node deletes it once this is accepted.
 
-    `confirmed` are the other nodes that have just said that theirs is whole.
+    `confirmed` are the other nodes that have just confirmed that their replicas are intact.
     """
 
     sha256: str
@@ -463,13 +475,13 @@ class DropReplica(Value, frozen=True, tag="drop_replica"):
 
 
 class SetImageRules(Value, frozen=True, tag="set_image_rules"):
-    """Says anew how the cluster keeps copies of images."""
+    """Replaces the cluster's rules for image replicas."""
 
     rules: ImageRules
 
 
 class NoteSilence(Value, frozen=True, tag="note_silence"):
-    """The leader has not heard a node for a while, or hears it again."""
+    """Records that the leader has lost or regained contact with a node."""
 
     node: str
     silent: bool
@@ -482,15 +494,15 @@ class ReportClock(Value, frozen=True, tag="report_clock"):
 
 
 class PutPlatform(Value, frozen=True, tag="put_platform"):
-    """New VMs get this platform from now on. Its number follows that of the newest one."""
+    """Sets the CPU baseline for new VMs. Its number follows that of the newest baseline."""
 
     platform: Platform
 
 
 class BeginMigration(Value, frozen=True, tag="begin_migration"):
-    """Orders the move of a VM, decided on `expect_revision`. Its node drives it from then on.
+    """Starts the migration of a VM at `expect_revision`. The source node then drives it.
 
-    `forced` is True where something was overridden that is only inadvisable; else UNSET.
+    `forced` is True if an advisory check was overridden; otherwise UNSET.
     """
 
     operation: OperationRecord
@@ -499,11 +511,12 @@ class BeginMigration(Value, frozen=True, tag="begin_migration"):
 
 
 class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
-    """A node that takes part says how far an operation is that was in the state `seen`.
+    """Reports the progress of an operation that was in state `seen`. Proposed by a participant.
 
-    With COMPLETING the permit moves: the VM is the target's from then on. `arrived`, where it is
-    said, is as in the record. `turn` is the operation's when that was decided. `sends`: the source
-    is about to send the guest, and what was decided before, and is still on its way, is void.
+    COMPLETING transfers the run permit, so the VM belongs to the target from then on. `arrived`, if
+    not None, is as in OperationRecord. `turn` is the operation's `turn` when the command was
+    proposed. `sends` means that the source is about to send the guest; it invalidates earlier
+    commands that are still in flight.
     """
 
     id: str
@@ -517,14 +530,14 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
 
 
 class CancelOperation(Value, frozen=True, tag="cancel_operation"):
-    """Orders the end of an operation, and everything to stay as it was before."""
+    """Requests that an operation be cancelled and rolled back."""
 
     id: str
 
 
 class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
-    """A person's word that the host of a VM on its way is off, for good or until it starts anew:
-    the target's copy may go on.
+    """Lets a migrating VM resume on the target, after an operator confirmed that the source host is
+    off, either permanently or until it reboots.
     """
 
     id: str
@@ -544,42 +557,42 @@ class ExpireOperation(Value, frozen=True, tag="expire_operation"):
 
 
 class TidyOperation(Value, frozen=True, tag="tidy_operation"):
-    """A node has removed what an operation that is over had left there."""
+    """Reports that a node has cleaned up after a finished operation."""
 
     id: str
     node: str
 
 
 class SetPlacementRules(Value, frozen=True, tag="set_placement_rules"):
-    """Says anew how full nodes may be, and which of them gets a VM."""
+    """Replaces the cluster's capacity limits and placement strategy."""
 
     rules: PlacementRules
 
 
 class ReportRoom(Value, frozen=True, tag="report_room"):
-    """A node says how much of its disk is free."""
+    """Reports a node's free disk space."""
 
     room: RoomRecord
 
 
 class CordonNode(Value, frozen=True, tag="cordon_node"):
-    """A node takes no new VMs from now on, and starts none."""
+    """Cordons a node: it accepts no new VMs and starts none."""
 
     node: str
     reason: str = ""
 
 
 class UncordonNode(Value, frozen=True, tag="uncordon_node"):
-    """A node takes VMs again. A drain of it that is under way ends."""
+    """Uncordons a node, and ends any drain of it that is in progress."""
 
     node: str
 
 
 class BeginPlan(Value, frozen=True, tag="begin_plan"):
-    """Begins an operation with several VMs; a drain cordons its node with that.
+    """Starts an operation on several VMs, which the leader drives. A drain also cordons its node.
 
-    It is refused where another one is under way. The leader drives it. `uncordon`: its target takes
-    VMs from then on, so that nobody else moves one there between the two.
+    Rejected if another such operation is in progress. `uncordon` uncordons the target in the same
+    command, so that no other caller can migrate a VM there in between.
     """
 
     operation: OperationRecord
@@ -587,11 +600,11 @@ class BeginPlan(Value, frozen=True, tag="begin_plan"):
 
 
 class AdvancePlan(Value, frozen=True, tag="advance_plan"):
-    """The leader says how far an operation with several VMs is, decided on its `turn`.
+    """Reports the progress of an operation on several VMs that is at `turn`. From the leader.
 
-    `steps` are those that changed, by their place; who comes last has the next one. With a step
-    that shuts its VM down or starts it, and is RUNNING from now on, the VM is ordered so: its guest
-    has `stop_timeout_seconds` for that.
+    `steps` are the changed steps, keyed by index; a new step takes the next index. When a shutdown
+    or start step becomes RUNNING, the VM's desired power state is set accordingly. The guest has
+    `stop_timeout_seconds` to shut down.
     """
 
     id: str
@@ -677,15 +690,16 @@ Body = (
 
 
 class Command(Value, frozen=True):
-    """One entry of the log.
+    """One entry of the Raft log.
 
-    `at_ms` is the proposer's clock (Unix ms), `proposer` the node, `principal` the caller as
-    Principal.describe() names it. `request_id` is empty for commands of the daemon itself;
-    otherwise `digest` binds it to one request. `method` is the call's ``Service/Method`` and
-    `caller` the name that the caller gave itself, both for the audit log alone.
+    `at_ms` is the proposer's clock (Unix ms), `proposer` is the node, and `principal` is the caller
+    as returned by Principal.describe(). `request_id` is empty for the daemon's own commands;
+    otherwise `digest` binds the ID to one request. `method` (``Service/Method``) and `caller` (the
+    name that the client declared) are used only for the audit log.
 
-    `age_ms` is how old the state is now, and `seen_age_ms` how old the one was on which this was
-    decided. Members of an older level do not know these, nor the caller's `address`.
+    `age_ms` is the current age of the state, and `seen_age_ms` is the age of the state on which the
+    decision was based. Members at an older feature level know neither these fields nor the caller's
+    `address`.
     """
 
     level: int
@@ -708,7 +722,7 @@ _decoder = msgspec.msgpack.Decoder(Command)
 
 
 def encode(command: Command) -> bytes:
-    """The log's form of a command (msgpack)."""
+    """Encode a command for the log (MessagePack)."""
     body = command.body
     if isinstance(body, CreateVm | ImportVm):
         command = replace(command, body=replace(body, vm=stored(body.vm)))
@@ -718,8 +732,8 @@ def encode(command: Command) -> bytes:
 
 
 def decode(data: bytes) -> Command:
-    """The command in a log entry.
+    """Decode a log entry.
 
-    :raises msgspec.DecodeError: for bytes that no version up to this one wrote.
+    :raises msgspec.DecodeError: if neither this version nor an older one wrote the bytes.
     """
     return _decoder.decode(data)

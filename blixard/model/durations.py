@@ -1,4 +1,4 @@
-"""Durations as people write them: ``30d``, ``12h``, ``1h30m``, ``90`` (seconds); and read them."""
+"""Parses and formats durations such as ``30d``, ``12h``, ``1h30m`` and ``90`` (seconds)."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from blixard.model.errors import invalid
 
 
 def parse_seconds(text: str, *, field: str = "duration") -> int:
-    """A duration such as ``90 s``, ``1h 30m``, ``2 days`` or ``90`` in seconds.
+    """Parse a duration such as ``90 s``, ``1h 30m``, ``2 days`` or ``90`` into seconds.
 
-    :raises BlixardError: INVALID_ARGUMENT for anything else.
+    :raises BlixardError: INVALID_ARGUMENT if the text is not a duration.
     """
     try:
         return spelling.duration(text)
@@ -18,7 +18,7 @@ def parse_seconds(text: str, *, field: str = "duration") -> int:
 
 
 def roughly(seconds: float) -> str:
-    """A duration in its greatest unit of which there are two or more, as in ``6 h``."""
+    """Format a duration in the largest unit that gives a value of at least 2, as in ``6 h``."""
     for unit, length in (("days", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"

@@ -1,8 +1,8 @@
-"""The one error type that crosses layers.
+"""Defines the only error type that crosses layers.
 
-A caller decides what to do next from the code alone; the message is for people. Each wire
-has one table from these codes to its own status (HTTP status, gRPC status code), and no
-third-party exception (libvirtError, OSError from a driver) leaves the package that raised it.
+Programs decide what to do from the code; the message is for people. Each transport has one table
+that maps the codes to its own status (HTTP status, gRPC status code). Third-party exceptions
+(libvirtError, a driver's OSError) never leave the package in which they were raised.
 """
 
 from __future__ import annotations
@@ -11,29 +11,29 @@ from enum import StrEnum
 
 
 class Code(StrEnum):
-    """What went wrong, named by what the caller can do next."""
+    """The kind of an error, classified by what the caller can do next."""
 
     INVALID_ARGUMENT = "invalid_argument"  # change the request
-    UNAUTHENTICATED = "unauthenticated"  # bring credentials
-    PERMISSION_DENIED = "permission_denied"  # ask somebody who may
+    UNAUTHENTICATED = "unauthenticated"  # provide credentials
+    PERMISSION_DENIED = "permission_denied"  # obtain the permission
     NOT_FOUND = "not_found"  # name something that exists
     ALREADY_EXISTS = "already_exists"  # choose another name
     FAILED_PRECONDITION = "failed_precondition"  # change the system's state first
     CONFLICT = "conflict"  # read again and retry
-    RESOURCE_EXHAUSTED = "resource_exhausted"  # free something, or ask for less
-    UNAVAILABLE = "unavailable"  # retry later, here or elsewhere
-    DEADLINE_EXCEEDED = "deadline_exceeded"  # outcome unknown or not reached in time
-    UNSUPPORTED = "unsupported"  # this server cannot do that
-    INTERNAL = "internal"  # a defect: report it
+    RESOURCE_EXHAUSTED = "resource_exhausted"  # free resources, or request less
+    UNAVAILABLE = "unavailable"  # retry later, on this node or another
+    DEADLINE_EXCEEDED = "deadline_exceeded"  # timed out; the outcome may be unknown
+    UNSUPPORTED = "unsupported"  # this server does not support the request
+    INTERNAL = "internal"  # a bug: report it
 
 
 class BlixardError(Exception):
-    """An operating error with a code, a message for a person, and the field it concerns.
+    """An operational error with a code, a human-readable message and the field it concerns.
 
-    :param code: what the caller can do next.
-    :param message: one sentence naming the value and what would be right; never a secret.
-    :param field: dotted path of the request field concerned, for instance ``spec.vcpus``.
-    :param retry_after: seconds after which a retry makes sense, or None.
+    :param code: the kind of error.
+    :param message: one sentence that names the wrong value and what is valid; never a secret.
+    :param field: dotted path of the request field, for example ``spec.vcpus``.
+    :param retry_after: seconds to wait before a retry, or None.
     """
 
     def __init__(
@@ -55,5 +55,5 @@ class BlixardError(Exception):
 
 
 def invalid(field: str, message: str) -> BlixardError:
-    """An INVALID_ARGUMENT error for one field of a request."""
+    """Return an INVALID_ARGUMENT error for one field of a request."""
     return BlixardError(Code.INVALID_ARGUMENT, message, field=field)

@@ -1,4 +1,4 @@
-"""Domains of a node's hypervisor that are not ours."""
+"""Describes libvirt domains on a node that Blixard does not manage."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from blixard.model.base import Value
 
 
 class ForeignDomain(Value, frozen=True):
-    """One domain that somebody else has defined; sizes as in its definition.
+    """A domain that is not managed by the cluster. Sizes come from its definition.
 
-    `macs` are its network cards' addresses in order, `disk_paths` its disks, the first of which
-    it boots from: `disk_path`. `problem` says why it cannot be adopted as it is; empty where it
-    can. `left_over`: the node made it for a VM that the cluster no longer has, so that it can be
-    removed as well.
+    `macs` are the addresses of its interfaces, in order. `disk_paths` are its disks; the first is
+    the boot disk, `disk_path`. `problem` explains why the domain cannot be adopted, and is empty if
+    it can. `left_over` means that the node defined the domain for a VM that the cluster no longer
+    has, so the domain can also be discarded.
     """
 
     name: str = ""

@@ -1,4 +1,4 @@
-"""Ports of a host that lead to a guest on network nat."""
+"""Defines and validates port forwards from a host to a guest on network nat."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.model.rule import Rule, check_fields, if_given
 
 LOOPBACK = "127.0.0.1"
 FORWARDS_MAX = 32
-"""How many one interface can have."""
+"""Maximum number of forwards per interface."""
 HOST_PORT_MIN, PORT_MAX = 1024, 65535
 
 _RESERVED = {
@@ -19,13 +19,13 @@ _RESERVED = {
     **dict.fromkeys((2379, 2380), "etcd"),
     **dict.fromkeys((16509, 16514), "libvirt"),
 }
-"""No guest gets to stand in for what the cluster itself talks to."""
+"""Ports that cannot be forwarded, so that no guest can impersonate a service of the cluster."""
 
 
 class Forward(Value, frozen=True):
-    """A TCP port of the host that a VM is on, and the port of its guest that it leads to.
+    """A TCP port on the VM's host that is forwarded to a port of the guest.
 
-    `host_address` is where the host listens: 127.0.0.1 unless it is given.
+    `host_address` is the address on which the host listens; the default is 127.0.0.1.
     """
 
     host_port: int = 0
@@ -34,25 +34,25 @@ class Forward(Value, frozen=True):
 
     @property
     def listener(self) -> str:
-        """The host's end, as ``127.0.0.1:2222``."""
+        """The listening address on the host, such as ``127.0.0.1:2222``."""
         address = self.host_address or LOOPBACK
         return f"[{address}]:{self.host_port}" if ":" in address else f"{address}:{self.host_port}"
 
     @property
     def is_local(self) -> bool:
-        """Whether the host alone reaches it."""
+        """Whether the port is reachable only from the host itself."""
         return ipaddress.ip_address(self.host_address or LOOPBACK).is_loopback
 
 
 def completed(forwards: tuple[Forward, ...]) -> tuple[Forward, ...]:
-    """As they are recorded: by the host's port, each with its address in the usual form."""
+    """Return the forwards in stored form: sorted by host port, with normalized addresses."""
     return tuple(
         Forward(
-            host_port=one.host_port,
-            guest_port=one.guest_port,
-            host_address=str(ipaddress.ip_address(one.host_address or LOOPBACK)),
+            host_port=forward.host_port,
+            guest_port=forward.guest_port,
+            host_address=str(ipaddress.ip_address(forward.host_address or LOOPBACK)),
         )
-        for one in sorted(forwards, key=lambda one: one.host_port)
+        for forward in sorted(forwards, key=lambda forward: forward.host_port)
     )
 
 
@@ -89,8 +89,8 @@ FORWARD: Mapping[str, Rule] = {
 def _forwards(value: tuple[Forward, ...], field: str) -> None:
     if len(value) > FORWARDS_MAX:
         raise invalid(field, f"{len(value)} forwards are too many: at most {FORWARDS_MAX}")
-    for place, one in enumerate(value):
-        check_fields(one, FORWARD, f"{field}[{place}].")
+    for index, forward in enumerate(value):
+        check_fields(forward, FORWARD, f"{field}[{index}].")
 
 
 FORWARDS = if_given(Rule(_forwards, {"maxItems": FORWARDS_MAX}))

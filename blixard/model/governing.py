@@ -1,4 +1,4 @@
-"""What an operator rules the cluster by: policies, and the quotas of tenants."""
+"""Types for authorization policies and tenant quotas."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ POLICY_BYTES_MAX = 16 * 1024
 POLICIES_MAX = 100
 QUOTAS_MAX = 10_000
 LIMIT_MAX = 2**53 - 1
-"""JSON readers keep greater numbers only roughly."""
+"""The largest limit. JSON parsers lose precision on larger integers."""
 
 
 class Policy(Value, frozen=True):
-    """Cedar policies under one name. `built_in` ones come with this version and cannot change."""
+    """A named set of Cedar policies. `built_in` policies ship with Blixard and are read-only."""
 
     name: str = ""
     text: str = ""
@@ -31,10 +31,10 @@ class PolicyRecord(Value, frozen=True):
 
 
 class Amounts(Value, frozen=True):
-    """What a tenant has, or may have at most; in a limit 0 means as much as there is.
+    """A tenant's resource usage or limits. In a limit, 0 means unlimited.
 
-    `vcpus` and `memory_mib` count for VMs that are off as well, `disk_mib` is root disks and
-    volumes, `images` the number of image records.
+    `vcpus` and `memory_mib` include stopped VMs. `disk_mib` counts root disks and volumes. `images`
+    is the number of image records.
     """
 
     vms: int = 0
@@ -63,10 +63,10 @@ class QuotaRecord(Value, frozen=True):
 
 
 class TenantQuota(Value, frozen=True):
-    """A tenant's limits, and what it uses now. Without `own` the limits are the default ones.
+    """A tenant's limits and current usage. If `own` is false, the limits are the default quota.
 
     `backup_used` is None without a backup limit, in the reply to a change, and if a store does not
-    answer.
+    respond.
     """
 
     tenant: str = ""

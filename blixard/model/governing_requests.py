@@ -1,4 +1,4 @@
-"""Requests and replies of PolicyService and QuotaService; see ``requests``."""
+"""Requests and replies of PolicyService and QuotaService; see `blixard.model.requests`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class DeletePolicyRequest(Value, frozen=True):
 
 
 class PolicyReply(Value, frozen=True):
-    """`policy` is None where it is gone. `warnings` say what of it never matches anything."""
+    """`policy` is None after a deletion. `warnings` name the parts that can never match."""
 
     changed: bool = False
     policy: Policy | None = None
@@ -38,16 +38,16 @@ class CheckPolicyRequest(Value, frozen=True):
 
 
 class CheckPolicyReply(Value, frozen=True):
-    """`policies` is how many the text has; `warnings` as in PolicyReply."""
+    """`policies` is the number of policies in the text. `warnings` are as in PolicyReply."""
 
     policies: int = 0
     warnings: tuple[str, ...] = ()
 
 
 class SetTenantQuotaRequest(Value, frozen=True):
-    """`limits` replace those that there are; 0 means as much as there is.
+    """`limits` replace the current limits; 0 means unlimited.
 
-    Without `backup_limits` the tenant's backup limits stay as they are.
+    Without `backup_limits`, the tenant's backup limits are unchanged.
     """
 
     tenant: str = ""

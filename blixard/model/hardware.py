@@ -1,4 +1,4 @@
-"""The devices that a guest needs drivers for, and the kinds of guests that choose among them."""
+"""Virtual hardware options that need guest drivers, and the guest OS types that select them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import StrEnum
 
 
 class GuestOs(StrEnum):
-    """What a guest runs. It chooses the hardware of a new VM: blixard.scheduler.hardware."""
+    """The guest operating system, which selects the default hardware of a new VM."""
 
     OTHER = "other"
     LINUX = "linux"
@@ -16,15 +16,15 @@ class GuestOs(StrEnum):
 
 
 class DiskBus(StrEnum):
-    """How the root disk and the volumes are connected."""
+    """The bus to which the root disk and the volumes are attached."""
 
     VIRTIO = "virtio"
-    SATA = "sata"  # AHCI, which every system can drive; nothing is plugged while the guest runs
+    SATA = "sata"  # AHCI: supported by every OS, but has no hotplug
     SCSI = "scsi"  # virtio-scsi
 
 
 class NicModel(StrEnum):
-    """What the network cards are, by QEMU's names."""
+    """The model of the network interfaces, by QEMU's name."""
 
     VIRTIO = "virtio"
     E1000 = "e1000"
@@ -34,11 +34,11 @@ class NicModel(StrEnum):
 
 
 class GuestClock(StrEnum):
-    """What the hardware clock shows."""
+    """The time base of the guest's hardware clock."""
 
     UTC = "utc"
-    LOCAL = "local"  # the time of the host's zone, as Windows expects
+    LOCAL = "local"  # the host's time zone, as Windows expects
 
 
 FIELDS = ("os", "disk_bus", "nic_model", "clock", "tpm", "secure_boot", "hyperv", "drivers")
-"""Those of VmSpec that came with HARDWARE_LEVEL."""
+"""The fields of VmSpec that were added in HARDWARE_LEVEL."""

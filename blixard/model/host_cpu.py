@@ -1,4 +1,4 @@
-"""What machine types and CPU a host can give its guests."""
+"""Describes the machine types and the CPU that a host can provide to guests."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ from blixard.model.base import Value
 
 
 class HostCpu(Value, frozen=True):
-    """The CPU that a node can give its guests, in libvirt's words.
+    """The CPU that a node can provide to guests, in libvirt's terms.
 
-    `features` are all that a guest can have there. `model` is the named model that is nearest to
-    them: `added` are those that it lacks, `missing` are the model's that no guest can have there.
-    `models` are the names that the node's libvirt knows. All of them are sorted. `signature` is
-    family, model and stepping of the processor, which guests with the host's CPU see; '' where
-    guests are emulated. `address_bits` is how wide its physical addresses are, which bounds the
-    memory of a guest; 0 where that is QEMU's to say.
+    `features` are all features available to a guest. `model` is the closest named model. `added`
+    are available features that the model lacks, and `missing` are features of the model that are
+    unavailable. `models` are the model names that the node's libvirt knows. All lists are sorted.
+
+    `signature` is the processor's family, model and stepping, which guests that use the host CPU
+    see; '' under emulation. `address_bits` is the physical address width, which limits guest
+    memory; 0 if QEMU determines it.
     """
 
     vendor: str
@@ -27,7 +28,7 @@ class HostCpu(Value, frozen=True):
 
 
 class HostOffer(Value, frozen=True):
-    """`machines` are the machine types with a version that its QEMU has."""
+    """A host's guest CPU, and the versioned machine types (`machines`) that its QEMU supports."""
 
     machines: tuple[str, ...]
     cpu: HostCpu

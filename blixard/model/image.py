@@ -1,4 +1,4 @@
-"""VM images as the cluster records them."""
+"""Types for VM images and their placement on nodes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import StrEnum
 from blixard.model.base import Value
 
 RESUMED_BYTES_MIN = 4 << 20
-"""Where less of a file has arrived, an interrupted import is begun anew."""
+"""An interrupted import that has received fewer bytes restarts instead of resuming."""
 
 
 class ImageFormat(StrEnum):
@@ -18,7 +18,7 @@ class ImageFormat(StrEnum):
 
 
 class ImportPhase(StrEnum):
-    """Where an import stands."""
+    """The phase of an image import."""
 
     COPYING = "copying"
     RECORDING = "recording"
@@ -26,12 +26,12 @@ class ImportPhase(StrEnum):
 
 
 class Placing(Value, frozen=True):
-    """On which nodes an image is to be, whatever VMs there are.
+    """The nodes that should store an image, regardless of which VMs use it.
 
-    `replicas` copies at least; 0: as many as the cluster's rules say. `pins` and `prefetch` say
-    where, sorted: by a node's name, by a label as ``KEY=VALUE``, or ``*`` for all. A pinned copy
-    stays until it is unpinned. To prefetch by a node's name is an order, forgotten once the copy is
-    there; the others hold for nodes to come as well.
+    `replicas` is the minimum number of replicas; 0 uses the cluster's image rules. `pins` and
+    `prefetch` are sorted node selectors: a node name, a label as ``KEY=VALUE``, or ``*`` for all
+    nodes. A pinned replica stays until it is unpinned. A prefetch by node name is removed once the
+    replica exists; the other selectors also apply to nodes that join later.
     """
 
     replicas: int = 0
@@ -40,11 +40,12 @@ class Placing(Value, frozen=True):
 
 
 class ImageRules(Value, frozen=True):
-    """How the cluster keeps copies of images where nothing else is said.
+    """The cluster's default rules for image replicas.
 
-    `replicas` of each; `predict`: fetch what a node will probably need. A copy that no VM and no
-    order needs goes after `unused_days` without a start from it, and when `versions` newer ones are
-    there; 0: never for that reason. It goes in any case where the store is full.
+    `replicas` is the number of replicas per image. `predict` prefetches images that a node is
+    likely to need. A replica that no VM or placement requires is evicted after `unused_days`
+    without a VM start, or when `versions` newer versions are present; 0 disables that rule. Such a
+    replica is always evicted when the store is full.
     """
 
     replicas: int = 1
@@ -54,10 +55,10 @@ class ImageRules(Value, frozen=True):
 
 
 class SourceFile(Value, frozen=True):
-    """The file that an image was made of, where the image's own SHA-256 does not say it all.
+    """The file that an image was imported from, if the image's SHA-256 does not fully identify it.
 
-    `form` names its layers, as ``vmdk in tar``; '' where it is the image itself. `sha512` is there
-    where it was checked.
+    `form` names the container formats, such as ``vmdk in tar``; '' if the file is the image itself.
+    `sha512` is set if it was verified.
     """
 
     form: str = ""
@@ -66,12 +67,12 @@ class SourceFile(Value, frozen=True):
 
 
 class Image(Value, frozen=True):
-    """An image record: (name, version) bound for ever to one content.
+    """An image: a name and version that are permanently bound to one content.
 
-    `size_bytes` is the file's length, `virtual_size_bytes` the disk a guest sees, `holders`
-    the nodes that have verified the bytes, `used_by` the number of VMs built on it, or with it in
-    their CD-ROM drive, `damaged_on` those of the holders whose copy was found damaged or gone
-    since. `placing` says where it is to be.
+    `size_bytes` is the file size, and `virtual_size_bytes` is the disk size that a guest sees.
+    `holders` are the nodes with a verified replica, and `damaged_on` are the holders whose replica
+    was later found damaged or missing. `used_by` is the number of VMs that are based on the image
+    or have it in a CD-ROM drive. `placing` specifies which nodes should store it.
     """
 
     name: str = ""

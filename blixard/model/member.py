@@ -1,4 +1,4 @@
-"""Who belongs to the cluster, as the replicated state has it."""
+"""Cluster membership records in the replicated state."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ from blixard.model.base import Value
 
 
 class MemberRole(StrEnum):
-    """What a node is to the log of the cluster."""
+    """A node's role in Raft."""
 
-    VOTER = "voter"  # holds the log, and a majority of these decides
-    LEARNER = "learner"  # holds the log, and has no vote
-    AGENT = "agent"  # follows the state from any of these: there can be many
+    VOTER = "voter"  # stores the log, and counts toward the quorum
+    LEARNER = "learner"  # stores the log, but has no vote
+    AGENT = "agent"  # follows the state from a voter or learner; a cluster can have many
 
 
 VOTERS_MAX = 7
-"""More voters make each change slower and bear no more losses than anybody has had."""
+"""More voters would slow every change, and tolerate more failures than occur in practice."""
 MEMBER_ID_MAX = 2**53 - 1
-"""The greatest number of a member: JSON readers keep greater ones only roughly."""
+"""The largest member ID. JSON parsers lose precision on larger integers."""
 
 
 class MemberRecord(Value, frozen=True):
     """A node that belongs to the cluster.
 
-    `id` is its number in the log, from 1 to 2**53 - 1, drawn when it joined and never used again.
-    `role` is what it is to be: the leader brings the log's configuration there. `address` is where
-    other members reach it, ``HOST:PORT``.
+    `id` is its Raft ID, from 1 to 2**53 - 1, generated when it joined and never reused. `role` is
+    the desired role, to which the leader reconciles the Raft configuration. `address` is the
+    ``HOST:PORT`` at which other members reach it.
     """
 
     name: str
@@ -39,11 +39,12 @@ class MemberRecord(Value, frozen=True):
 
 
 class EnrolmentRecord(Value, frozen=True):
-    """An enrolment token: it lets hosts join. The SHA-256 (hex) of its secret, never the secret.
+    """An enrolment token, with which hosts join. Stores the secret's SHA-256 (hex), not the secret.
 
-    `uses_left` falls with each host that joins; at 0 it lets nobody in. `role` is what they become:
-    with more than one use never a voter, for whoever finds it could outvote the cluster. With
-    `or_agent` they become agents where the cluster has as many voters as it can.
+    Each join decrements `uses_left`; at 0 the token is rejected. `role` is the role of the joining
+    hosts. A token with several uses never admits voters, because anyone who obtained it could take
+    over the quorum. With `or_agent`, a host joins as an agent if the cluster already has the
+    maximum number of voters.
     """
 
     id: str

@@ -1,7 +1,7 @@
-"""Requests in JSON as versions before 0.4.0 have them, where they say nothing newer.
+"""Rewrites JSON requests into the form used before 0.4.0, if their newer fields are empty.
 
-While a cluster is upgraded, a new client may call an old daemon, which refuses fields that it does
-not know; and a request that is repeated at a leader of the other version must still be the same.
+During a rolling upgrade, a new client may call an old daemon, which rejects unknown fields. Also, a
+request that is retried at a leader of the other version must still compare as the same request.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _EMPTY_ENDS = (
     b',"tenant":""}',
     b',"tenants":[],"certificate_request":""}',
 )
-"""How requests end whose newer fields, which are the last ones, are empty; the newest first."""
+"""Suffixes of requests whose newer fields, which come last, are empty. Newest first."""
 _EMPTY_IN_SPEC = (
     b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
     b',"protect":{"copies":0,"every_seconds":0}}',
@@ -41,12 +41,13 @@ _EMPTY_IN_SPEC = (
     b'"node_labels":{}}}',
     b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',
 )
-"""How a VM's spec ends that says nothing newer, the newest first. No text in one can hold this: its
-quotes are escaped."""
+"""Suffixes of a VM spec whose newer fields are empty, newest first. They cannot occur inside a
+string value, because quotes are escaped there.
+"""
 
 
 def older_form(data: bytes) -> bytes:
-    """An encoded request without its newer fields, where these are empty."""
+    """Return an encoded request with its empty newer fields removed."""
     for end in _EMPTY_ENDS:
         if data.endswith(end):
             data = data[: -len(end)] + b"}"

@@ -1,4 +1,7 @@
-"""Operations: long work that the replicated state keeps, so that it goes on whoever ends."""
+"""Types for long-running operations: migration, drain and rebalance.
+
+Operations are kept in the replicated state, so they continue if a client or a daemon exits.
+"""
 
 from __future__ import annotations
 
@@ -11,61 +14,61 @@ from blixard.model.tenant import named
 
 
 class OperationKind(StrEnum):
-    """What an operation does."""
+    """The type of an operation."""
 
     MIGRATE_VM = "migrate_vm"
-    DRAIN_NODE = "drain_node"  # all VMs of a node go elsewhere
-    RETURN_VMS = "return_vms"  # they come back
-    BALANCE_CLUSTER = "balance_cluster"  # some VMs move, for the load to be even
+    DRAIN_NODE = "drain_node"  # migrates the VMs away from a node
+    RETURN_VMS = "return_vms"  # migrates VMs back to a node
+    BALANCE_CLUSTER = "balance_cluster"  # migrates some VMs to even out the load
 
 
 class OperationState(StrEnum):
-    """How far an operation is."""
+    """The phase of an operation."""
 
-    PREPARING = "preparing"  # the target makes ready; nothing has moved
-    TRANSFERRING = "transferring"  # what the VM has is copied; a guest that is on runs on
-    SWITCHING = "switching"  # the guest stands still at the source
-    COMPLETING = "completing"  # the target has the permit, and lets the guest go on
+    PREPARING = "preparing"  # the target prepares; nothing has been transferred
+    TRANSFERRING = "transferring"  # the VM's data is copied; a running guest keeps running
+    SWITCHING = "switching"  # the guest is paused on the source
+    COMPLETING = "completing"  # the target has the run permit, and resumes the guest
     COMPLETED = "completed"
     FAILED = "failed"
     CANCELLED = "cancelled"
 
 
 ENDED = frozenset({OperationState.COMPLETED, OperationState.FAILED, OperationState.CANCELLED})
-"""The states that an operation never leaves."""
+"""The terminal states."""
 BEFORE_SWITCH = frozenset({OperationState.PREPARING, OperationState.TRANSFERRING})
-"""The states in which nothing is lost by ending an operation."""
+"""The states in which an operation can be aborted without data loss."""
 
 
 class MigrationWay(StrEnum):
-    """How a VM gets to its target."""
+    """The type of a migration."""
 
-    LIVE = "live"  # it runs on, but for a moment
-    OFFLINE = "offline"  # it is off while its files are copied
-    RESTART = "restart"  # it is shut down for that, and started at the target
+    LIVE = "live"  # the guest keeps running, except for a brief downtime
+    OFFLINE = "offline"  # the VM is stopped while its files are copied
+    RESTART = "restart"  # the VM is shut down, copied, and started on the target
 
 
 class Unmovable(StrEnum):
-    """What a drain does where a VM cannot move."""
+    """What a drain does with a VM that cannot migrate."""
 
-    REFUSE = "refuse"  # nothing begins
-    SHUT_DOWN = "shut_down"  # it is shut down, and starts when the node is back
-    LEAVE = "leave"  # it stays, and runs on
+    REFUSE = "refuse"  # the drain does not start
+    SHUT_DOWN = "shut_down"  # the VM is shut down, and restarted when the node returns
+    LEAVE = "leave"  # the VM keeps running on the node
 
 
 class PlannedWay(StrEnum):
-    """What a plan has for a VM."""
+    """The action that a plan takes for a VM."""
 
     LIVE = "live"
     OFFLINE = "offline"
     RESTART = "restart"
     SHUT_DOWN = "shut_down"
-    START = "start"  # it was shut down, and is started again
+    START = "start"  # restarts a VM that was shut down
     LEAVE = "leave"
 
 
 class StepState(StrEnum):
-    """How far a planned step is."""
+    """The state of a plan's step."""
 
     WAITING = "waiting"
     RUNNING = "running"
@@ -74,11 +77,11 @@ class StepState(StrEnum):
 
 
 class StepRecord(Value, frozen=True):
-    """What becomes of one VM. `vm` is its UUID; `reason` says why there, or why nowhere.
+    """A plan's step for one VM. `vm` is its UUID; `reason` explains the target, or why it has none.
 
-    `operation` is the one that moves it, UNSET where none has begun. `attempts` failed before.
-    `barred` are nodes to which policies forbid to bring it, should another target be needed.
-    `bytes` were to be copied when that was planned, UNSET where nobody knew.
+    `operation` is the VM's migration; UNSET if none has started. `attempts` counts failed attempts.
+    `barred` are the nodes that policies forbid, in case another target is needed. `bytes` is the
+    amount to copy as estimated at planning time; UNSET if unknown.
     """
 
     vm: str
@@ -94,15 +97,15 @@ class StepRecord(Value, frozen=True):
 
     @property
     def moves(self) -> bool:
-        """Whether the VM is to go to another node."""
+        """Whether the step migrates the VM to another node."""
         return self.way in {PlannedWay.LIVE, PlannedWay.OFFLINE, PlannedWay.RESTART}
 
 
 class PlanRecord(Value, frozen=True):
-    """What an operation does with several VMs, in this order, `at_once` of them at a time.
+    """The ordered steps of an operation on several VMs, of which `at_once` run concurrently.
 
-    `deadline_age_ms` is how old the state is when it has to be over; 0: never. `force` overrides
-    what is only inadvisable, as for one VM.
+    `deadline_age_ms` is the deadline, expressed as an age of the state; 0 for none. `force`
+    overrides advisory checks, as for a single migration.
     """
 
     steps: tuple[StepRecord, ...]
@@ -113,8 +116,9 @@ class PlanRecord(Value, frozen=True):
 
 
 class Progress(Value, frozen=True):
-    """Bytes copied and to copy, the rate of late, and for how long the guest will stand still; of
-    an operation that is over, how long it did.
+    """A migration's progress: bytes copied, total bytes, the recent rate, and the downtime.
+
+    `downtime_ms` is an estimate until the operation ends, and the actual downtime afterwards.
     """
 
     bytes_done: int = 0
@@ -124,18 +128,22 @@ class Progress(Value, frozen=True):
 
 
 class OperationRecord(Value, frozen=True):
-    """The move of a VM: from `source`, which drives it, to `target`; or, with a `plan`, what the
-    leader does with several VMs, `source` being the node that is drained and `target` the one that
-    gets its VMs back. `part_of` is the operation that a move belongs to.
+    """An operation in the replicated state.
 
-    `vm` is its UUID, `name` what it was called when the operation began. `epoch` is that of the
-    permit which the source had then. `notes` say what follows from the move, and what was
-    overridden. `arrived`: the target has the guest whole, and does not know whether it may go on.
-    `left_on` are nodes that still have files to remove, which count against the next move there.
-    `attempts` are those that failed for what may pass. `volumes` are the UUIDs of those that go
-    with the VM. `sending`: the source has begun to send the guest, which may be here or there.
-    `turn` counts what it went through: a word that was decided on in another turn comes too late,
-    even where the operation is in the same state again. What is UNSET is not so.
+    Without a `plan`, it migrates one VM from `source`, which drives it, to `target`. With a `plan`,
+    the leader drives it for several VMs: `source` is the drained node, and `target` is the node to
+    which VMs return. `part_of` is the parent operation of a migration.
+
+    `vm` is the VM's UUID. `name` is the VM's name and `epoch` is the source's run permit epoch,
+    both from when the operation started. `notes` list the migration's consequences and the
+    overridden checks. `volumes` are the UUIDs of the volumes that migrate with the VM. `attempts`
+    counts the attempts that failed with a transient error.
+
+    `sending` means that the source has begun to send the guest, which may now be on either node.
+    `arrived` means that the target has the complete guest, but does not know whether it may resume
+    it. `left_on` are the nodes that still have files to clean up, which counts against the next
+    migration to them. `turn` counts the operation's transitions: a command based on an earlier
+    `turn` is stale, even if the operation is in the same state again. UNSET means false or none.
 
     From INTEGRITY_LEVEL on, `sent_at_ms` is when the source last began to send. `overdue` is the
     deadline that a migration has missed at a point where the leader could not end it.
@@ -177,7 +185,7 @@ class OperationRecord(Value, frozen=True):
 
     @property
     def ended(self) -> bool:
-        """Whether it is over, whatever is still to be tidied up."""
+        """Whether the operation is in a terminal state. Cleanup may still be pending."""
         return self.state in ENDED
 
     @property
@@ -187,7 +195,7 @@ class OperationRecord(Value, frozen=True):
 
     @property
     def turns(self) -> int:
-        """How many turns it has had."""
+        """The value of `turn`, or 0 if it is unset."""
         return 0 if isinstance(self.turn, UnsetType) else self.turn
 
     @property
@@ -197,7 +205,7 @@ class OperationRecord(Value, frozen=True):
 
 
 class OperationStep(Value, frozen=True):
-    """What becomes of one VM, as callers see it. `bytes` are to be copied, as far as is known."""
+    """The public view of a plan's step for one VM. `bytes` is the amount to copy, if known."""
 
     name: str = ""
     way: PlannedWay = PlannedWay.LIVE
@@ -209,11 +217,11 @@ class OperationStep(Value, frozen=True):
 
 
 class Operation(Value, frozen=True):
-    """An operation as callers see it. `seconds_left` is a guess; 0 where there is none.
+    """The public view of an operation. `seconds_left` is an estimate; 0 if there is none.
 
-    `steps` are those of an operation with several VMs; `part_of` is the id of the one that this
-    one belongs to. `waits_for` is the node without which a migration can neither continue nor end;
-    `message` then names the remedy.
+    `steps` are set for an operation on several VMs. `part_of` is the ID of the parent operation.
+    `waits_for` is the node without which a migration can neither continue nor end; `message` then
+    names the remedy.
     """
 
     id: str = ""

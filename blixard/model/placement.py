@@ -1,4 +1,4 @@
-"""Where VMs go: what an operator and a VM's owner say of it."""
+"""Types for VM placement: capacity limits, affinity, cordons and scheduling results."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from blixard.model.base import Value
 
 
 class Strategy(StrEnum):
-    """Which of the nodes that can take a VM gets it."""
+    """How the scheduler chooses among the nodes that can run a VM."""
 
-    MOST_FREE = "most_free"  # the one with the most memory free, for its size
-    LEAST_FREE = "least_free"  # the fullest, so that others stay empty
-    SPREAD = "spread"  # the one with the fewest VMs
+    MOST_FREE = "most_free"  # the node with the most free memory relative to its size
+    LEAST_FREE = "least_free"  # the fullest node, so that other nodes stay empty
+    SPREAD = "spread"  # the node with the fewest VMs
 
 
 class PlacementRules(Value, frozen=True):
-    """How full the nodes of the cluster may be, and which of them gets a VM.
+    """The cluster's overcommit limits and placement strategy.
 
-    `memory_per_mille` is how much memory guests may be given on a node, of what it has without
-    `host_memory_mib`, which is its own; `cpus_per_mille` how many virtual CPUs for its real ones.
-    `free_disk_per_mille` of its disk stays free. What does not fit is refused where `enforced`;
-    else there is a warning.
+    `memory_per_mille` limits guest memory relative to a node's memory minus `host_memory_mib`,
+    which is reserved for the host. `cpus_per_mille` limits virtual CPUs relative to physical CPUs.
+    `free_disk_per_mille` is the share of the disk that must stay free. If `enforced` is true, a
+    request that exceeds a limit is rejected; otherwise it causes a warning.
     """
 
     strategy: Strategy = Strategy.MOST_FREE
@@ -36,18 +36,19 @@ class PlacementRules(Value, frozen=True):
 
 
 ANY_NODE = "*"
-"""Said for the node of a VM: it returns to none."""
+"""As a VM's home node: the VM has no home node."""
 
 GROUPS = ("apart", "together", "prefer_apart", "prefer_together")
 """The fields of a PlacementSpec that name groups."""
 
 
 class PlacementSpec(Value, frozen=True):
-    """Where a VM may go, for its owner. Sorted.
+    """A VM's placement constraints. The groups are sorted.
 
-    VMs of one tenant that name the same group in `apart` are on different nodes, those that name
-    it in `together` on one. `prefer_apart` and `prefer_together` are wishes, which hold where they
-    can. `node_labels` are those that its node has.
+    VMs of one tenant that share a group in `apart` run on different nodes (anti-affinity). VMs that
+    share a group in `together` run on the same node (affinity). `prefer_apart` and
+    `prefer_together` are the best-effort variants. `node_labels` are labels that the VM's node must
+    have.
     """
 
     apart: tuple[str, ...] = ()
@@ -57,13 +58,13 @@ class PlacementSpec(Value, frozen=True):
     node_labels: dict[str, str] = {}
 
     def in_order(self) -> PlacementSpec:
-        """The same with its groups sorted."""
+        """Return a copy with the groups sorted."""
         groups = {name: tuple(sorted(getattr(self, name))) for name in GROUPS}
         return replace(self, **groups)
 
 
 class RoomRecord(Value, frozen=True):
-    """The disk that a node has for VMs and images, as it last said.
+    """A node's last reported disk size and free space for VMs and images.
 
     `replica_disk` is the size and the free space in MiB of the file system that holds its replicas.
     It is UNSET if that is the file system of the data directory, and before INTEGRITY_LEVEL.
@@ -76,11 +77,11 @@ class RoomRecord(Value, frozen=True):
 
 
 class CordonRecord(Value, frozen=True):
-    """That a node takes no new VMs, and starts none.
+    """A cordon: the node accepts no new VMs and starts none.
 
-    `stopped` are the UUIDs of VMs that were shut down there because they could not move: they start
-    again when the node is back. `operation` is the drain that cordoned it; UNSET where a person
-    did.
+    `stopped` are the UUIDs of the VMs that were shut down because they could not migrate; they
+    restart when the node returns. `operation` is the drain that cordoned the node; UNSET if an
+    operator did.
     """
 
     node: str
@@ -92,18 +93,19 @@ class CordonRecord(Value, frozen=True):
 
 
 class NodeState(StrEnum):
-    """Whether a node takes VMs."""
+    """Whether a node accepts VMs."""
 
     ACTIVE = "active"
-    CORDONED = "cordoned"  # takes no new VMs, and starts none
-    DRAINING = "draining"  # its VMs are on their way elsewhere
-    DRAINED = "drained"  # cordoned, and no guest is on there
+    CORDONED = "cordoned"  # accepts no new VMs, and starts none
+    DRAINING = "draining"  # its VMs are being migrated away
+    DRAINED = "drained"  # cordoned, with no running guests
 
 
 class NodeLoad(Value, frozen=True):
-    """What guests that are on, coming or due home take of a node, and the most that they may take.
+    """A node's allocated resources and its limits (`most_memory_mib`, `most_vcpus`).
 
-    `disk_mib` and `free_disk_mib` are as the node last said; 0 where it has not.
+    The allocation counts running guests, incoming VMs, and VMs that are due to return to the node.
+    `disk_mib` and `free_disk_mib` are the node's last reported values; 0 if it has not reported.
     """
 
     memory_mib: int = 0
@@ -115,15 +117,15 @@ class NodeLoad(Value, frozen=True):
 
 
 class Verdict(StrEnum):
-    """What a placement comes to for a node."""
+    """The scheduler's result for one node."""
 
-    CHOSEN = "chosen"  # it gets the VM
-    POSSIBLE = "possible"  # it could take it, and another one is better
+    CHOSEN = "chosen"  # the VM is placed on this node
+    POSSIBLE = "possible"  # eligible, but another node ranks higher
     REFUSED = "refused"
 
 
 class NodeVerdict(Value, frozen=True):
-    """What a node is for a new VM, and why."""
+    """The scheduler's result for one node when placing a new VM, with the reason."""
 
     node: str = ""
     verdict: Verdict = Verdict.POSSIBLE

@@ -1,4 +1,6 @@
-"""The machine and the CPU that guests see, wherever they run."""
+"""Types for the CPU baseline ("platform"): the machine type and CPU that guests see on all
+nodes.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +14,17 @@ NO_BOOT_ROM = "none"
 
 
 class PlatformWish(StrEnum):
-    """What an existing VM can be told to have from its next start on."""
+    """The CPU baseline that an existing VM should use from its next start."""
 
-    CURRENT = "current"  # the cluster's newest platform
-    HOST = "host"  # the CPU of its host, with all that it can: it moves between equal hosts alone
+    CURRENT = "current"  # the cluster's newest baseline
+    HOST = "host"  # the host's CPU with all features; migrates only between identical hosts
 
 
 class GuestCpu(Value, frozen=True):
-    """The CPU that guests see on nodes of one accelerator and vendor.
+    """The CPU that guests see on nodes with one accelerator and vendor.
 
-    `features` are all that it has. It is described by a named model, what it has beyond that
-    (`added`), and what of the model it has not (`missing`). `address_bits` is as in HostCpu.
+    `features` is the complete feature list. The CPU is defined as a named `model`, plus the `added`
+    features, minus the `missing` features. `address_bits` is as in HostCpu.
     """
 
     accelerator: str = ""
@@ -35,18 +37,19 @@ class GuestCpu(Value, frozen=True):
 
     @property
     def kind(self) -> tuple[str, str]:
-        """Guests move between nodes of one kind alone."""
+        """The accelerator and vendor. Guests migrate only between nodes of the same kind."""
         return self.accelerator, self.vendor
 
 
 class Platform(Value, frozen=True):
-    """What all guests of a platform see, wherever they run; it never changes.
+    """An immutable CPU baseline: the machine type and CPU that its guests see on every node.
 
-    The newest one has the greatest `number`, and new VMs get it. `machine` is QEMU's, with its
-    version. There is a CPU for each kind of node that the cluster had when the platform was made.
+    New VMs get the baseline with the highest `number`. `machine` is the versioned QEMU machine
+    type. `cpus` has one CPU for each kind of node that the cluster had when the baseline was
+    created.
 
-    `nic_boot_rom` is NO_BOOT_ROM where network cards have none. It is UNSET in platforms made
-    before INTEGRITY_LEVEL, whose cards have the ROM of the host's distribution.
+    `nic_boot_rom` is NO_BOOT_ROM if network interfaces have no boot ROM. It is UNSET in baselines
+    created before INTEGRITY_LEVEL, whose interfaces have the ROM of the host's distribution.
     """
 
     number: int = 0

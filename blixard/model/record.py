@@ -1,4 +1,4 @@
-"""The records of the replicated state: what apply writes and snapshots hold."""
+"""Defines the records of the replicated state, which `apply` writes and state snapshots store."""
 
 from __future__ import annotations
 
@@ -21,19 +21,20 @@ LAUNCHES_FORGOTTEN_MS = 14 * 86_400_000
 
 
 class VmReport(Value, frozen=True):
-    """What the owning node reports of a VM.
+    """A VM's observed state, as reported by its node.
 
-    `power_generation` is the newest power order carried out (or given up on, then `state` is
-    FAILED and `message` says why). `boot_revision` is the config revision that the running
-    guest was started from, 0 when it is off. `console_offset` is the length in bytes that the
-    serial log had when the guest was last started. `agent_connected` is left out (UNSET) where
-    no guest agent is, so that reports of older versions keep their bytes; so are `vcpus` and
-    `memory_mib`, what the running guest has, where that is not known. `saved` is True where it is
-    off and its next start goes on with a memory that was saved; else UNSET, as it is everywhere
+    `power_generation` is the newest power request that was carried out or abandoned; if abandoned,
+    `state` is FAILED and `message` gives the reason. `boot_revision` is the config revision from
+    which the running guest was started, or 0 if it is stopped. `console_offset` is the size in
+    bytes of the serial log when the guest last started.
+
+    `agent_connected` is UNSET without a guest agent, so that older reports keep their encoding.
+    `vcpus` and `memory_mib` are the running guest's values; UNSET if unknown. `saved` is True if
+    the VM is stopped and its next start resumes from saved memory; it is UNSET otherwise, and
     before SAVED_LEVEL.
 
-    `machine` is the running guest's machine type, with its version, and `platform` the one that it
-    was started with; UNSET where that is not known or there is none, and before PLATFORM_LEVEL.
+    `machine` is the running guest's versioned machine type, and `platform` is the CPU baseline that
+    it started with. Both are UNSET if unknown or absent, and before PLATFORM_LEVEL.
     """
 
     state: VmState = VmState.CREATING
@@ -51,10 +52,10 @@ class VmReport(Value, frozen=True):
 
 
 class Cloning(Value, frozen=True):
-    """How a clone is made that takes more than a copy of one file which nobody writes.
+    """The details of a clone that needs more than a copy of one idle disk file.
 
-    `snapshot` is the one of its source whose disks it gets; '' for the disks as they are.
-    `volumes`: the name of each of its own that is a copy -> the name of the source's.
+    `snapshot` is the source's snapshot to copy; '' for the current disks. `volumes` maps the name
+    of each copied volume to the name of its source volume.
     """
 
     snapshot: str = ""
@@ -62,11 +63,11 @@ class Cloning(Value, frozen=True):
 
 
 class Restoring(Value, frozen=True):
-    """That a VM's files come from a `backup` in a `store`: they wait on its node under `id`.
+    """A pending restore from `backup` in `store`. The files are staged on the node under `id`.
 
-    `revision` is that of the VM whose place it takes; 0 for a new one. `volumes` are the UUIDs of
-    those that it had and that are replaced. `host_is_off` is True if that VM is on another node,
-    whose host an operator says is off; else UNSET, as it is before INTEGRITY_LEVEL.
+    `revision` is the revision of the VM being replaced; 0 for a new VM. `volumes` are the UUIDs of
+    that VM's volumes that are replaced. `host_is_off` is True if that VM is on another node, whose
+    host an operator has confirmed to be off; it is UNSET otherwise, and before INTEGRITY_LEVEL.
     """
 
     id: str
@@ -78,45 +79,45 @@ class Restoring(Value, frozen=True):
 
 
 class VmRecord(Value, frozen=True):
-    """A VM: its complete spec, the decisions taken for it, and the last report.
+    """A VM in the replicated state: its complete spec, the decisions made for it, its last report.
 
-    `revision` counts every change of the record by a caller; `config_revision` those that the
-    definition of its domain shows; `power_generation` the orders that concern its power. An order
-    is carried out once: a guest that powers itself off afterwards stays off. A restart is two
-    orders, off and then on, so that a crash in between does not begin it anew.
+    `revision` counts all changes by callers, `config_revision` counts changes to the domain
+    definition, and `power_generation` counts power requests. A power request is carried out once: a
+    guest that later powers itself off stays off. A restart is two requests, off and then on, so
+    that a crash in between does not repeat it.
 
-    `action` says more of an order to run. It is UNSET, not None, where there is nothing to say:
-    what is unset is left out of a snapshot, whose bytes for an older log stay as they were.
+    `action` refines a request to run. Optional fields are UNSET instead of None because unset
+    fields are not encoded, so the state snapshot of an older log keeps its encoding.
 
-    `reboot_revision` is the newest config revision that a guest takes up by a start alone; UNSET
-    where that is `config_revision` itself.
+    `reboot_revision` is the newest config revision that needs a guest start to take effect; UNSET
+    if it equals `config_revision`.
 
-    `revert` says what the action REVERT goes back to; of an older order it means nothing. Like a
-    restart that is two orders: the second one begins when the domain bears a note of it.
+    `revert` is the target of the action REVERT, and has no meaning once that request is superseded.
+    Like a restart, a revert is two requests; the second begins once the revert is noted in the
+    domain.
 
-    `cdrom_sha256` is the content in the CD-ROM drive. `detaching` names volumes that were taken
-    out of the spec and that the guest may still hold; nobody else gets them until its node says
-    that it does not. Both are UNSET where there is nothing to say, as is `drivers_sha256`, the
-    content in the second drive.
+    `cdrom_sha256` and `drivers_sha256` identify the images in the two CD-ROM drives. `detaching`
+    names volumes that were removed from the spec but that the guest may still hold; no other VM can
+    attach them until the node reports their release. All three are UNSET when empty.
 
-    The user-data is in `sealed_user_data`, and `spec.user_data` is empty. Only logs of 0.1.0
-    have it in the spec; its node seals it at the next start. Left out where there is none
-    (UNSET), so that states without secrets keep the bytes, and the digest, that they had.
+    The user-data is in `sealed_user_data` (UNSET if there is none, so that states without secrets
+    keep their encoding and digest), and `spec.user_data` is empty. Only logs of 0.1.0 have
+    user-data in the spec; the VM's node encrypts it at the next start.
 
-    `clone_of` is the UUID of the VM whose disk this one gets a copy of; UNSET once it has it.
-    So is `cloning`, which says more of it, and is UNSET before CLONING_LEVEL. `restoring` is
-    UNSET unless it comes from a backup, and does not have its files yet.
+    `clone_of` is the UUID of the VM whose disk is being copied, and `cloning` has the details (from
+    CLONING_LEVEL on). Both are UNSET once the copy is complete. `restoring` is set only while the
+    VM waits for its files from a backup.
 
-    `platform` is the number of the one that its guest gets at a start; UNSET where that has the CPU
-    of its host, and whatever machine type the host's QEMU prefers when it is defined.
+    `platform` is the number of the CPU baseline that the guest gets at a start. If it is UNSET, the
+    guest gets the host's CPU, and the default machine type of the host's QEMU at definition time.
 
-    `epoch` counts how often the permit to run it has moved to another node; UNSET where it never
-    has. `moving` is the operation that has the VM: until that is over, its node's worker does
-    nothing to it. `home` is the node that it was put on by name, and returns to; UNSET where any
-    node will do.
+    `epoch` counts how often the run permit has moved to another node; UNSET if it never has.
+    `moving` is the operation that owns the VM; the node's worker leaves the VM untouched until the
+    operation ends. `home` is the node that the VM was explicitly placed on, and returns to; UNSET
+    if it has none.
 
-    `standbys` are its copies on other nodes; UNSET where there are none. `recovery` is the last
-    time that it started from one; UNSET where it never has.
+    `standbys` are the VM's replicas on other nodes, and `recovery` is its last failover; each is
+    UNSET if there is none.
 
     `disk_damage` lists the disks that failed their check; UNSET for none and before level 13.
     """
@@ -161,17 +162,17 @@ class VmRecord(Value, frozen=True):
 
     @property
     def owner(self) -> str:
-        """The tenant that it belongs to."""
+        """The tenant that owns the VM."""
         return named(self.tenant)
 
     @property
     def permit_epoch(self) -> int:
-        """The epoch of the permit that its node has."""
+        """The epoch of the current run permit."""
         return 0 if isinstance(self.epoch, UnsetType) else self.epoch
 
     @property
     def state(self) -> VmState:
-        """The state callers see: the report's, but for orders not yet carried out."""
+        """The state shown to callers: the reported state, adjusted for pending requests."""
         if self.deleting:
             return VmState.DELETING
         if self.moving is not UNSET and self.report.state is VmState.RUNNING:
@@ -179,14 +180,14 @@ class VmRecord(Value, frozen=True):
         if self.report.state is VmState.CREATING or self.settled:
             return self.report.state
         if self.power is Power.PAUSED:
-            return self.report.state  # it runs until it is paused
+            return self.report.state  # the guest runs until the pause takes effect
         return VmState.STARTING if self.power is Power.RUNNING else VmState.STOPPING
 
     @property
     def user_data_fingerprint(self) -> str:
-        """What stands for its user-data (hex); empty where there is none.
+        """The fingerprint (hex) of the user-data; empty if there is no user-data.
 
-        It is "unsealed" for what came from a log of 0.1.0 and was not sealed by its node yet.
+        It is "unsealed" for user-data from a 0.1.0 log that the node has not encrypted yet.
         """
         if self.sealed_user_data is not UNSET:
             return self.sealed_user_data.fingerprint
@@ -194,7 +195,7 @@ class VmRecord(Value, frozen=True):
 
     @property
     def settled(self) -> bool:
-        """Whether the newest power order was carried out or given up."""
+        """Whether the newest power request was carried out or abandoned."""
         return self.report.power_generation >= self.power_generation
 
     @property
@@ -215,69 +216,71 @@ class VmRecord(Value, frozen=True):
 
     @property
     def kept_standbys(self) -> tuple[StandbyRecord, ...]:
-        """Its copies on other nodes, those that are not whole yet among them."""
+        """The VM's replicas on other nodes, including incomplete replicas."""
         return () if isinstance(self.standbys, UnsetType) else self.standbys
 
     def standby_on(self, node: str) -> StandbyRecord | None:
-        """Its copy on that node."""
-        return next((one for one in self.kept_standbys if one.node == node), None)
+        """Return the VM's replica on `node`, or None."""
+        return next((replica for replica in self.kept_standbys if replica.node == node), None)
 
     @property
     def has_copy(self) -> bool:
-        """Whether another node could start it."""
-        return any(one.is_whole and one.node != self.node for one in self.kept_standbys)
+        """Whether another node has a complete replica to fail over to."""
+        return any(replica.is_whole and replica.node != self.node for replica in self.kept_standbys)
 
     @property
     def is_recovered(self) -> bool:
-        """Whether it came to its node by a recovery."""
+        """Whether the VM came to its current node by a failover."""
         return self.recovery is not UNSET and self.recovery.epoch == self.permit_epoch
 
     @property
     def recovering(self) -> bool:
-        """Whether its node has yet to make its disks of the copy that it keeps."""
+        """Whether the VM's node has yet to promote its replica to be the VM's disks."""
         return self.recovery is not UNSET and self.standby_on(self.node) is not None
 
     @property
     def rest(self) -> str:
-        """What stays the same as long as its guest is off and nobody changes it; else ''."""
+        """A marker that is constant while the VM stays stopped and unchanged; otherwise ''."""
         if self.state not in {VmState.STOPPED, VmState.FAILED} or self.moving is not UNSET:
             return ""
         return f"{self.revision}.{self.since_ms}"
 
     @property
     def images(self) -> tuple[tuple[str, str], ...]:
-        """The images that it needs, each as ``NAME:VERSION`` and SHA-256: the one that it was made
-        from, the discs in its CD-ROM drives, and those in the drives that its snapshots hold.
+        """The images that the VM needs, as (``NAME:VERSION``, SHA-256) pairs: its base image, the
+        discs in its CD-ROM drives, and the discs that its snapshots refer to.
         """
         found = [(self.image, self.image_sha256)]
         if not isinstance(self.cdrom_sha256, UnsetType):
             found.append((self.spec.cdrom, self.cdrom_sha256))
         if not isinstance(self.drivers_sha256, UnsetType):
             found.append((self.spec.drivers, self.drivers_sha256))
-        for one in self.kept_snapshots:
-            if not isinstance(one.disc, UnsetType) and not isinstance(one.disc_sha256, UnsetType):
-                found.append((one.disc, one.disc_sha256))
-            if not isinstance(one.drivers, UnsetType):
-                found.append(one.drivers)
+        for snapshot in self.kept_snapshots:
+            if not isinstance(snapshot.disc, UnsetType) and not isinstance(
+                snapshot.disc_sha256, UnsetType
+            ):
+                found.append((snapshot.disc, snapshot.disc_sha256))
+            if not isinstance(snapshot.drivers, UnsetType):
+                found.append(snapshot.drivers)
         return tuple(found)
 
     @property
     def reverting_to(self) -> RevertOrder | None:
-        """The revert that was ordered and not carried out yet."""
+        """The pending revert, or None."""
         if self.action is not PowerAction.REVERT or self.settled:
             return None
         return None if isinstance(self.revert, UnsetType) else self.revert
 
 
 class ImageRecord(Value, frozen=True):
-    """An image: (name, version) bound for ever to `sha256`; metadata may change.
+    """An image: a name and version that are permanently bound to `sha256`. Metadata may change.
 
-    `damaged` names those of the `holders` whose copy is damaged or gone; left out (UNSET) where
-    there is none, so that states without damage keep the bytes that they had. `manifest` is the
-    digest of its manifest, UNSET until a holder has said it, and never to change; `placing` says
-    where it is to be, UNSET where nobody asked for anything. `source` is UNSET where the image is
-    the file that was imported, and no other hash of it is known. `witnesses` are the first nodes
-    that said of their own copy that `manifest` is its manifest: see `state.witnesses`.
+    `damaged` names the `holders` whose replica is damaged or missing; UNSET if there are none, so
+    that states without damage keep their encoding. `manifest` is the digest of the image's
+    manifest; it is UNSET until a holder reports it, and never changes afterwards. `placing` is the
+    requested placement; UNSET if there is none. `source` is UNSET if the image is the imported file
+    itself and no other hash is known. `witnesses` are the first nodes that confirmed `manifest`
+    against their own replica: see `blixard.state.witnesses`.
     """
 
     name: str
@@ -294,32 +297,32 @@ class ImageRecord(Value, frozen=True):
     manifest: str | UnsetType = UNSET
     placing: Placing | UnsetType = UNSET
     source: SourceFile | UnsetType = UNSET
-    # The 15th field: with one more, MessagePack would begin every record with another byte.
+    # This is the 15th field. A 16th would change the MessagePack header of every record.
     witnesses: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
-        """The tenant that it belongs to."""
+        """The tenant that owns the image."""
         return named(self.tenant)
 
     @property
     def made_of(self) -> SourceFile:
-        """The file that it was imported from."""
+        """The file that the image was imported from."""
         return SourceFile(sha256=self.sha256) if self.source is UNSET else self.source
 
     @property
     def placed(self) -> Placing:
-        """Where it is to be."""
+        """The requested placement, or the default placement."""
         return Placing() if self.placing is UNSET else self.placing
 
     @property
     def sources(self) -> tuple[str, ...]:
-        """The nodes that have a whole copy."""
+        """The nodes that have an intact replica."""
         return tuple(node for node in self.holders if node not in self.damaged_on)
 
     @property
     def damaged_on(self) -> tuple[str, ...]:
-        """The nodes whose copy is damaged or gone."""
+        """The nodes whose replica is damaged or missing."""
         return () if self.damaged is UNSET else self.damaged
 
     @property
@@ -329,9 +332,9 @@ class ImageRecord(Value, frozen=True):
 
 
 class LaunchRecord(Value, frozen=True):
-    """That guests were started on a node from an image of some name, whatever its version.
+    """How often guests were started on a node from any version of an image.
 
-    `count` are those since the last pause of `LAUNCHES_FORGOTTEN_MS` or more.
+    `count` is the number of starts since the last gap of at least `LAUNCHES_FORGOTTEN_MS`.
     """
 
     image: str
@@ -346,15 +349,15 @@ class LaunchRecord(Value, frozen=True):
 
 
 class NodeRecord(Value, frozen=True):
-    """A node: what it is and what it offers.
+    """A node's identity, resources and capabilities.
 
-    `networks` are those of its configuration, sorted; UNSET, and left out, where it has none.
-    `level` is the newest feature level that it knows; UNSET in records of versions before 3.
-    `image_sharing` is False where the node neither gives nor fetches images; else UNSET.
-    `silent_since_ms` is when the leader noted that it does not answer, UNSET while it does.
-    `offer` is what it can give its guests; UNSET where it does not know, and before PLATFORM_LEVEL.
-    `nat_subnet` is the IPv4 network of its VMs on nat, `mtus` the largest packet of each of its
-    `networks` whose bridge was there when the node started; UNSET before ADDRESSES_LEVEL.
+    `networks` are its configured networks, sorted; UNSET if it has none. `level` is the newest
+    feature level that it supports; UNSET in records from before level 3. `image_sharing` is False
+    if the node neither serves nor fetches images; otherwise UNSET. `silent_since_ms` is when the
+    leader recorded the node as unreachable; UNSET while it is reachable. `offer` is the CPU and the
+    machine types that it can provide; UNSET if unknown, and before PLATFORM_LEVEL. `nat_subnet` is
+    the IPv4 subnet of its network nat. `mtus` is the MTU of each of the `networks` whose bridge
+    existed when the node started. Both are UNSET before ADDRESSES_LEVEL.
     """
 
     name: str
@@ -373,36 +376,37 @@ class NodeRecord(Value, frozen=True):
     nat_subnet: str | UnsetType = UNSET
     mtus: dict[str, int] | UnsetType = UNSET
 
-    # One field more, and msgspec writes all records in other bytes: older states would not keep
-    # theirs. What is new about a node goes into a struct that is here.
+    # Do not add a field: msgspec would encode all records differently, including those of older
+    # states. Put new information about a node into one of the existing nested structs.
 
     @property
     def machines(self) -> tuple[str, ...]:
-        """The machine types with a version that its guests can have; none where it did not say."""
+        """The versioned machine types available to guests; empty if not reported."""
         return self.offer.machines if self.offer else ()
 
     @property
     def cpu(self) -> HostCpu | None:
-        """The CPU that its guests can have; None where it did not say."""
+        """The CPU available to guests; None if not reported."""
         return self.offer.cpu if self.offer else None
 
     @property
     def shares_images(self) -> bool:
-        """Whether it gives images to other nodes and fetches from them."""
+        """Whether the node serves images to other nodes and fetches images from them."""
         return self.image_sharing is not False
 
     @property
     def all_networks(self) -> tuple[str, ...]:
-        """What an interface can be on here: the built-in networks first."""
+        """All networks available on the node, with the built-in networks first."""
         return BUILT_IN_NETWORKS + (() if self.networks is UNSET else self.networks)
 
 
 class TokenRecord(Value, frozen=True):
-    """An API token: the SHA-256 (hex) of its secret, never the secret.
+    """An API token. Stores the SHA-256 (hex) of the secret, never the secret.
 
-    `expires_at_ms` is 0 for never; of a revoked one, from feature level 7 on, it is when that was.
-    `tenants`, sorted, are those that it may act for; UNSET for all. `delegated` is True where its
-    role counts for their tokens and their part of the audit log too; else UNSET.
+    `expires_at_ms` is 0 if the token never expires. For a revoked token, from feature level 7 on,
+    it is the time of revocation. `tenants` are the sorted tenants that the token may act for; UNSET
+    for all. `delegated` is True if the role also applies to those tenants' tokens and audit
+    records; otherwise UNSET.
     """
 
     id: str
@@ -417,10 +421,10 @@ class TokenRecord(Value, frozen=True):
 
 
 class Outcome(Value, frozen=True):
-    """What applying a command came to. `code` None means that it was carried out.
+    """The result of applying a command. `code` is None on success.
 
-    `key` names the record concerned; `memo` is what the proposer attached to the command so
-    that a repeated request is answered as the first one was.
+    `key` identifies the affected record. `memo` is data that the proposer attached to the command,
+    so that a retried request gets the same reply as the first.
     """
 
     code: Code | None = None
@@ -431,9 +435,9 @@ class Outcome(Value, frozen=True):
 
 
 class ResultRecord(Value, frozen=True):
-    """The outcome of a request id, kept for the result window. `digest` is of the request.
+    """The outcome of a request ID, kept for the result window. `digest` is the request's digest.
 
-    `age_ms` is how old the state was then; UNSET from before that was counted.
+    `age_ms` is the age of the state at that time; UNSET in records from before age was tracked.
     """
 
     request_id: str

@@ -1,7 +1,7 @@
-"""Request ids: UUIDs of version 7 (RFC 9562, section 5.7), which carry their time of issue.
+"""Generates and parses request IDs: version 7 UUIDs (RFC 9562, section 5.7), which carry a time.
 
-A mutating call is executed once per id; the time lets a server refuse an id that is older
-than the window in which it keeps results.
+A mutating call is executed once per ID, which makes retries idempotent. The timestamp lets a server
+reject an ID that is older than the window in which it keeps results.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 from blixard.model.errors import invalid
 
 RANDOM_BYTES = 10
-"""How many random bytes `new` wants; 74 of their 80 bits end up in the id."""
+"""Number of random bytes that `new` requires. The ID uses 74 of the 80 bits."""
 
 _TIME_BITS = 48
 _VERSION = 7
@@ -21,11 +21,11 @@ _FIELD = "request_id"
 
 
 def new(now_ms: int, random: bytes) -> str:
-    """The id of one logical call, in the canonical form of 36 lower-case characters.
+    """Return the ID for one logical call, in the canonical form of 36 lower-case characters.
 
-    :param now_ms: Unix time in milliseconds, 48 bits at most.
+    :param now_ms: Unix time in milliseconds, at most 48 bits.
     :param random: `RANDOM_BYTES` bytes from a cryptographic source.
-    :raises ValueError: where an argument is out of range.
+    :raises ValueError: if an argument is out of range.
     """
     if not 0 <= now_ms < 1 << _TIME_BITS:
         raise ValueError(f"{now_ms} ms is not a Unix time of 48 bits")
@@ -39,11 +39,11 @@ def new(now_ms: int, random: bytes) -> str:
 
 
 def issued_at_ms(request_id: str) -> int:
-    """When an id was issued, as Unix time in milliseconds.
+    """Return the time at which an ID was issued, as Unix time in milliseconds.
 
-    Only the canonical form is taken, so that one id has one spelling.
+    Only the canonical form is accepted, so that each ID has exactly one spelling.
 
-    :raises BlixardError: INVALID_ARGUMENT for anything that is not a UUID of version 7.
+    :raises BlixardError: INVALID_ARGUMENT for anything that is not a version 7 UUID.
     """
     if _CANONICAL.fullmatch(request_id) is None:
         text = request_id[:64]

@@ -1,4 +1,4 @@
-"""A rule for the value of a field, said once: for who checks it and for who describes the API."""
+"""Defines field rules, which drive both request validation and the API's JSON Schema."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from typing import Any, NamedTuple
 
 
 class Rule(NamedTuple):
-    """What a value has to be beyond its type.
+    """A constraint on a value, beyond its type.
 
-    `check` takes it and its field's path, and refuses what is wrong. `keywords` say the same in
-    JSON Schema, as far as that can: they never refuse what `check` accepts.
+    `check` takes the value and the field's path, and raises an error if the value is invalid.
+    `keywords` express the same constraint in JSON Schema as far as possible, and never reject a
+    value that `check` accepts.
     """
 
     check: Callable[[Any, str], object]
@@ -19,11 +20,11 @@ class Rule(NamedTuple):
 
 
 NO_RULE = Rule(lambda value, field: None)
-"""Any value of its type will do."""
+"""Accepts any value of the field's type."""
 
 
 def if_given(rule: Rule) -> Rule:
-    """The rule for a field whose empty value says nothing, and is not checked."""
+    """Return a rule that skips the check for an empty value."""
 
     def check(value: Any, field: str) -> None:
         if value:
@@ -33,18 +34,21 @@ def if_given(rule: Rule) -> Rule:
 
 
 def optional(rule: Rule, empty: object = "") -> Rule:
-    """As `if_given`, where the keywords would refuse the `empty` value."""
+    """Like `if_given`, for a rule whose JSON Schema keywords would reject the `empty` value."""
     return if_given(rule._replace(keywords=or_empty(rule.keywords, empty)))
 
 
 def or_empty(keywords: Mapping[str, Any], empty: object = "") -> Mapping[str, Any]:
-    """The keywords, or the `empty` value."""
+    """Return JSON Schema keywords that also accept the `empty` value."""
     if (empty, keywords.get("minimum")) == (0, 1):
         return {**keywords, "minimum": 0}
     return {"anyOf": [{"const": empty}, dict(keywords)]}
 
 
 def check_fields(value: object, rules: Mapping[str, Rule], prefix: str = "") -> None:
-    """Check the fields of a value in turn. :raises BlixardError: for the first that is wrong."""
+    """Check the fields of a value in order.
+
+    :raises BlixardError: for the first invalid field.
+    """
     for name, rule in rules.items():
         rule.check(getattr(value, name), prefix + name)

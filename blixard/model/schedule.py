@@ -1,4 +1,4 @@
-"""Schedules of backups: what is said of one, what the state keeps, and its commands."""
+"""Types for backup schedules: the spec, the records in the state, and the commands."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from blixard.model.base import Value
 from blixard.model.record import VmRecord
 
 SCHEDULES_LEVEL = 12
-"""The command level from which the state keeps schedules of backups, and how each last went."""
+"""Feature level from which the state stores backup schedules and their last runs."""
 SCHEDULES_MAX = 100
-"""Of one tenant; so many again may be the whole cluster's."""
+"""Maximum number of schedules per tenant. The same limit applies to cluster-wide schedules."""
 NAMED_VMS_MAX = 1000
 TIMES_MAX = 48
 EVERY_SECONDS_MIN = 60
@@ -22,8 +22,10 @@ MESSAGE_MAX = 1000
 
 
 class Retention(Value, frozen=True):
-    """Which backups of each VM stay: the `last` ones, and the newest of each of so many days, weeks
-    and months that have any. Where all are 0, every backup stays.
+    """Which backups of each VM to keep.
+
+    Keeps the `last` backups, plus the newest backup of each of the given number of days, weeks and
+    months that have backups. If all fields are 0, every backup is kept.
     """
 
     last: int = 0
@@ -33,11 +35,11 @@ class Retention(Value, frozen=True):
 
 
 class BackupScheduleSpec(Value, frozen=True):
-    """Which VMs are backed up, where to and when.
+    """Which VMs are backed up, to which store, and when.
 
-    The VMs are those in `vms`, or those with all `labels`, or `all_vms`. Their turn comes
-    `every_seconds`, or `at` times of day (``HH:MM``) on `weekdays` (``mon``; none: each day).
-    `time_zone` counts for these, and for where the days of `keep` begin.
+    VMs are selected by name (`vms`), by having all `labels`, or with `all_vms`. Backups are due
+    `every_seconds`, or `at` times of day (``HH:MM``) on `weekdays` (``mon``; empty means daily).
+    `time_zone` applies to these times, and to the day boundaries of `keep`.
     """
 
     name: str = ""
@@ -54,11 +56,12 @@ class BackupScheduleSpec(Value, frozen=True):
 
 
 class ScheduleRecord(Value, frozen=True):
-    """A schedule in the replicated state. Without a `tenant` it has the VMs of all.
+    """A schedule in the replicated state. Without a `tenant`, it covers the VMs of all tenants.
 
-    Its turns count from `since_ms`. `author` is who set it last, as Principal.told has it: policies
-    judge each of its backups as theirs. `uuid` tells it from a deleted schedule with the same name;
-    a schedule created before feature level 13 has none.
+    Due times are counted from `since_ms`. `author` is the principal that last set the schedule, as
+    encoded by Principal.told; each backup is authorized as that principal. `uuid` distinguishes the
+    schedule from a deleted one of the same name, and is UNSET if it was created before feature
+    level 13.
     """
 
     spec: BackupScheduleSpec
@@ -70,11 +73,11 @@ class ScheduleRecord(Value, frozen=True):
 
     @property
     def name(self) -> str:
-        """What it is known by, in the whole cluster."""
+        """The schedule's name, which is unique in the cluster."""
         return self.spec.name
 
     def covers(self, vm: VmRecord) -> bool:
-        """Whether it backs that VM up."""
+        """Return whether the schedule backs up `vm`."""
         spec = self.spec
         if vm.deleting or self.tenant not in {"", vm.owner}:
             return False
@@ -84,12 +87,12 @@ class ScheduleRecord(Value, frozen=True):
 
 
 class RunRecord(Value, frozen=True):
-    """How a schedule last went for the VM with `uuid`.
+    """The last run of a schedule for the VM with `uuid`.
 
-    `number` counts the attempts; the last one was on `node`, and has no `ended_ms` while it is
-    under way. `failures` are those since the last backup, and `message` says why the newest failed,
-    or what went wrong after its backup. `backup` is the newest that was taken, by an attempt that
-    began at `backup_ms`. `first_ms` is when the very first one began.
+    `number` counts the attempts. The last attempt ran on `node`, and its `ended_ms` is 0 while it
+    is in progress. `failures` counts the failures since the last backup. `message` explains the
+    newest failure, or a problem that followed a successful backup. `backup` is the newest backup,
+    whose attempt began at `backup_ms`. `first_ms` is when the first attempt began.
     """
 
     schedule: str
@@ -106,19 +109,21 @@ class RunRecord(Value, frozen=True):
 
 
 class RunState(StrEnum):
-    """Where a schedule stands with one VM."""
+    """The state of a schedule for one VM."""
 
-    WAITING = "waiting"  # for its next turn
-    DUE = "due"  # its turn has come, and its node has not begun
+    WAITING = "waiting"  # the next backup is not due yet
+    DUE = "due"  # a backup is due, but the node has not started it
     RUNNING = "running"
-    FAILED = "failed"  # and it is tried again
+    FAILED = "failed"  # will be retried
     PAUSED = "paused"
-    MISSING = "missing"  # the schedule names a VM that is not there
+    MISSING = "missing"  # the schedule names a VM that does not exist
 
 
 class ScheduledVm(Value, frozen=True):
-    """How a schedule stands with one VM. `due_at_ms` is the turn that has no backup yet, past or to
-    come; `retry_at_ms` when a failed one is tried again. `backup` is the newest that it took.
+    """The status of a schedule for one VM.
+
+    `due_at_ms` is the past or future due time that has no backup yet. `retry_at_ms` is when a
+    failed backup is retried. `backup` is the newest backup that the schedule took.
     """
 
     name: str = ""
@@ -135,8 +140,9 @@ class ScheduledVm(Value, frozen=True):
 
 
 class BackupSchedule(Value, frozen=True):
-    """A schedule, and how it stands with each of its VMs, by name. `next_at_ms` is its next turn, 0
-    while it is paused.
+    """A schedule and the status of each of its VMs, ordered by name.
+
+    `next_at_ms` is the next due time; 0 while the schedule is paused.
     """
 
     spec: BackupScheduleSpec = BackupScheduleSpec()
@@ -147,7 +153,7 @@ class BackupSchedule(Value, frozen=True):
 
 
 class PutSchedule(Value, frozen=True, tag="put_schedule"):
-    """Makes a schedule, or replaces the one that has `expect_revision`. `uuid` is for a new one."""
+    """Creates a schedule with `uuid`, or replaces the schedule that is at `expect_revision`."""
 
     spec: BackupScheduleSpec
     tenant: str = ""
@@ -157,14 +163,14 @@ class PutSchedule(Value, frozen=True, tag="put_schedule"):
 
 
 class DropSchedule(Value, frozen=True, tag="drop_schedule"):
-    """Forgets a schedule. Its backups stay."""
+    """Deletes a schedule. Its backups are kept."""
 
     name: str
     expect_revision: int
 
 
 class BeginRun(Value, frozen=True, tag="begin_run"):
-    """A VM's node begins attempt `number` of a schedule, which it saw at `expect_revision`."""
+    """Reports that a VM's node starts attempt `number` of a schedule at `expect_revision`."""
 
     schedule: str
     uuid: str
@@ -173,7 +179,7 @@ class BeginRun(Value, frozen=True, tag="begin_run"):
 
 
 class EndRun(Value, frozen=True, tag="end_run"):
-    """A VM's node says how attempt `number` went: it failed where there is no `backup`."""
+    """Reports the result of attempt `number`. An empty `backup` means that the attempt failed."""
 
     schedule: str
     uuid: str

@@ -1,4 +1,4 @@
-"""A secret as the state holds it: encrypted, with a fingerprint to compare and show."""
+"""Defines how the state stores a secret: encrypted, with a fingerprint to compare and display."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from blixard.model.base import Value
 
 
 class Sealed(Value, frozen=True):
-    """A text under a data key of its own, and that data key under the cluster's key.
+    """A text protected by envelope encryption.
 
-    `key_id` names the cluster's key, `wrapped_key` is the data key under it, `box` the text
-    under the data key; both are a 12-byte nonce followed by AES-256-GCM's output.
-    `fingerprint` (hex) is the text's HMAC-SHA-256 under another key of the cluster: equal for
-    equal texts, and no help to who guesses texts without that key.
+    `box` is the text encrypted with its own data key. `wrapped_key` is that data key encrypted with
+    the cluster key `key_id`. Both are a 12-byte nonce followed by the AES-256-GCM output.
+    `fingerprint` (hex) is the text's HMAC-SHA-256 under a separate cluster key: equal texts have
+    equal fingerprints, but a guess cannot be checked without that key.
     """
 
     key_id: str
@@ -24,5 +24,5 @@ class Sealed(Value, frozen=True):
 
 
 def user_data_of(vm_uuid: str) -> str:
-    """The place of a VM's user-data: what its box is bound to."""
+    """Return the context string to which a VM's encrypted user-data is bound."""
     return f"vm/{vm_uuid}/user_data"

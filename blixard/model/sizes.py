@@ -1,4 +1,4 @@
-"""Sizes as people write and read them: binary units only (IEC 80000-13)."""
+"""Parses and formats sizes, in binary units only (IEC 80000-13)."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 
 
 def parse_mib(text: str, *, field: str = "size") -> int:
-    """A size such as ``512MiB``, ``2G``, ``2Gi``, ``1.5 GiB`` or ``2048`` (MiB) in MiB.
+    """Parse a size such as ``512MiB``, ``2G``, ``2Gi``, ``1.5 GiB`` or ``2048`` (MiB) into MiB.
 
-    :raises BlixardError: INVALID_ARGUMENT for anything else, and for a size that is not a
-        whole number of MiB.
+    :raises BlixardError: INVALID_ARGUMENT if the text is not a size, or not a whole number of MiB.
     """
     try:
         return spelling.size(text)
@@ -21,7 +20,7 @@ def parse_mib(text: str, *, field: str = "size") -> int:
 
 
 def format_mib(mib: int) -> str:
-    """A size in MiB for people, exact: ``128 MiB``, ``1.5 GiB``, ``1025 MiB``."""
+    """Format a size in MiB without rounding: ``128 MiB``, ``1.5 GiB``, ``1025 MiB``."""
     for unit, factor in (("TiB", 1 << 20), ("GiB", 1 << 10)):
         tenths, rest = divmod(mib * 10, factor)
         if mib >= factor and not rest:
@@ -30,7 +29,7 @@ def format_mib(mib: int) -> str:
 
 
 def format_bytes(count: int) -> str:
-    """A number of bytes for people, rounded to a tenth of its unit: ``999 B``, ``1.5 GiB``."""
+    """Format a byte count, rounded to a tenth of its unit: ``999 B``, ``1.5 GiB``."""
     if count < 1024:
         return f"{count} B"
     for power, unit in enumerate(_UNITS[1:], start=1):

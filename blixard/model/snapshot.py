@@ -1,4 +1,4 @@
-"""Snapshots of VMs: what is recorded of one, and an ordered revert. What callers see: model.vm."""
+"""Records of VM snapshots and revert requests. The public view is in `blixard.model.vm`."""
 
 from __future__ import annotations
 
@@ -9,21 +9,23 @@ from blixard.model.errors import Code
 from blixard.model.vm import Power, SnapshotState
 
 SNAPSHOTS_MAX = 32
-"""How many snapshots one VM may have, whatever their state."""
+"""Maximum number of snapshots per VM, in any state."""
 DESCRIPTION_MAX = 1024  # bytes
 
 
 class SnapshotRecord(Value, frozen=True):
-    """A snapshot in the replicated state; times in Unix ms, sizes in bytes.
+    """A VM snapshot in the replicated state. Times are Unix ms, and sizes are bytes.
 
-    It is taken once the power order `after` was carried out or given up, and before any later
-    one, so that it holds what the VM was when it was asked for. `created_at_ms` is when it was
-    asked for until it is ready, then when the hypervisor took it. `boot_revision` is the config
-    revision that the guest in its memory was started from; 0 where it was off. `disc` is the image
-    in the CD-ROM drive, by name and version, with its content: who goes back to a guest's memory
-    needs that too. Both are UNSET where the drive is empty. `vcpus` and `memory_mib` are what that
-    guest has; UNSET where no memory is in it, and in snapshots from before TAKEN_LEVEL.
-    `drivers` is as `disc` and `disc_sha256`, for the second drive.
+    The snapshot is taken after power request `after` was carried out or abandoned, and before any
+    later request, so that it captures the VM as it was when requested. `created_at_ms` is the
+    request time until the snapshot is ready, then the time at which the hypervisor took it.
+    `boot_revision` is the config revision from which the saved guest was started; 0 if the VM was
+    stopped.
+
+    `disc` (name and version) and `disc_sha256` identify the image in the CD-ROM drive, which a
+    revert to the guest's memory also needs; UNSET if the drive is empty. `drivers` is the same pair
+    for the second drive. `vcpus` and `memory_mib` are the saved guest's values; UNSET without
+    memory, and before TAKEN_LEVEL.
     """
 
     name: str
@@ -40,19 +42,19 @@ class SnapshotRecord(Value, frozen=True):
     disc_sha256: str | UnsetType = UNSET
     vcpus: int | UnsetType = UNSET
     memory_mib: int | UnsetType = UNSET
-    # The last that fits: with 16 fields MessagePack gives every record another first byte.
+    # No more fields fit: a 16th would change the MessagePack header of every record.
     drivers: tuple[str, str] | UnsetType = UNSET
 
     @property
     def memory(self) -> bool:
-        """Whether it holds a guest's memory, and not its disks alone."""
+        """Whether the snapshot includes the guest's memory, and not only its disks."""
         return self.power is not Power.STOPPED
 
 
 class RevertOrder(Value, frozen=True):
-    """What a power order with the action REVERT goes back to.
+    """The target of a power request with the action REVERT.
 
-    `memory` and `boot_revision` are the snapshot's, taken over when it was ordered.
+    `memory` and `boot_revision` are copied from the snapshot when the revert is requested.
     """
 
     snapshot: str

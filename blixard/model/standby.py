@@ -1,39 +1,39 @@
-"""Standby copies: a VM's disks as they were at a checkpoint, kept on other nodes."""
+"""Types for replication. A replica ("standby") is a VM's disks at a checkpoint, on another node."""
 
 from __future__ import annotations
 
 from blixard.model.base import Value
 
 PROTECT_LEVEL = 12
-"""The command level from which VMs have standby copies on other nodes."""
+"""Feature level from which VMs can have replicas on other nodes."""
 COPIES_MAX = 3
 EVERY_SECONDS = 60
 EVERY_SECONDS_MAX = 86_400
 FULL = "its disk is full"
-"""How the error of a copy begins whose holder has no room for it."""
+"""Prefix of a replica's error if its node has no disk space for it."""
 DAMAGED = "the copy is damaged"
-"""How the error of a replica begins that failed verification. Version 0.10.0 says the same."""
+"""Prefix of a replica's error if it failed verification. Version 0.10.0 uses the same text."""
 
 
 class Protect(Value, frozen=True):
-    """How many other nodes keep a copy of a VM, and how often it is renewed; 0: each minute."""
+    """A VM's replication settings: the number of replicas, and the interval (0 means 60 s)."""
 
     copies: int = 0
     every_seconds: int = 0
 
     def complete(self) -> Protect:
-        """The one form of all that mean the same."""
+        """Return the canonical form of the settings, with defaults filled in."""
         every = self.every_seconds or EVERY_SECONDS
         return Protect(copies=self.copies, every_seconds=every) if self.copies else Protect()
 
 
 class Standby(Value, frozen=True):
-    """One copy as callers see it. `taken_at_ms` is 0 until it is whole.
+    """The public view of one replica. `taken_at_ms` is 0 until the replica is complete.
 
-    `age_seconds` is how much of the guest's work it may lack: 0 where that has been off since.
-    `late`: it is not whole, its node does not answer, or it is much older than the interval.
-    `message` says what is in the way.
-    `damaged`: it failed verification, and cannot be used until it is rebuilt.
+    `age_seconds` is the replication lag; 0 if the guest has been stopped since the checkpoint.
+    `late` means that the replica is incomplete, its node is unreachable, or the lag far exceeds the
+    interval. `message` describes the problem. `damaged` means that the replica failed verification,
+    and cannot be used until it is rebuilt.
     """
 
     node: str = ""
@@ -46,9 +46,10 @@ class Standby(Value, frozen=True):
 
 
 class Protection(Value, frozen=True):
-    """A VM's copies. `taken_at_ms` and `age_seconds` are those of the newest whole one.
+    """A VM's replication status.
 
-    `late`: fewer copies are in time than it is to have.
+    `taken_at_ms` and `age_seconds` describe the newest complete replica. `late` means that fewer
+    replicas are up to date than requested.
     """
 
     copies: tuple[Standby, ...] = ()
@@ -59,15 +60,16 @@ class Protection(Value, frozen=True):
 
 
 class StandbyRecord(Value, frozen=True):
-    """The standby copy of a VM on one node, its holder, as the VM's own node last said.
+    """A VM's replica on one node, as last reported by the VM's own node.
 
-    The holder may have a newer one already, and never has an older one. `checkpoint` is '' until
-    one is whole; `size_bytes` is then what it is expected to take.
+    The replica node may already have a newer checkpoint, but never an older one. `checkpoint` is ''
+    until the replica is complete; until then `size_bytes` is the expected size.
 
-    :param epoch: that of the permit under which the checkpoint was taken.
-    :param volumes: the UUIDs of those that are in it, sorted.
-    :param at_rest: where the guest was off at the checkpoint, the VM's `rest` then; else ''.
-    :param error: why the last attempt to renew it failed, or what went wrong with its freeze.
+    :param epoch: the epoch of the run permit under which the checkpoint was taken.
+    :param volumes: the sorted UUIDs of the volumes in the replica.
+    :param at_rest: the VM's `rest` marker, if the guest was stopped at the checkpoint; otherwise
+        ''.
+    :param error: why the last update failed, or what went wrong with its file system freeze.
     """
 
     node: str
@@ -81,19 +83,19 @@ class StandbyRecord(Value, frozen=True):
 
     @property
     def is_whole(self) -> bool:
-        """Whether the VM could be started from it."""
+        """Whether the replica is complete, so that the VM could fail over to it."""
         return bool(self.checkpoint)
 
     @property
     def is_damaged(self) -> bool:
-        """Whether it failed verification and was not rebuilt since."""
+        """Whether the replica failed verification and has not been rebuilt."""
         return not self.is_whole and self.error.startswith(DAMAGED)
 
 
 class ReportStandbys(Value, frozen=True, tag="report_standbys"):
-    """A VM's node says, under the permit of `epoch`, which nodes keep copies and how far each is.
+    """Reports all replicas of a VM. Proposed by the VM's node under the run permit of `epoch`.
 
-    A holder that is left out removes its copy.
+    A replica node that is omitted deletes its replica.
     """
 
     uuid: str
@@ -102,7 +104,7 @@ class ReportStandbys(Value, frozen=True, tag="report_standbys"):
 
 
 class LoseStandby(Value, frozen=True, tag="lose_standby"):
-    """A holder says that it does not have the copy at `checkpoint` which the state says it has."""
+    """Reports that a node does not have the replica at `checkpoint` that the state lists for it."""
 
     uuid: str
     node: str

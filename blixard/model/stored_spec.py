@@ -1,7 +1,7 @@
-"""The form of a spec that is kept: without the fields that newer versions added, where empty.
+"""Converts a VM spec to its stored form, which omits newer fields while they are empty.
 
-Equal states then have equal bytes, and one digest, whichever version wrote them; and a member of an
-older version can read a command that says nothing new. Pure.
+Equal states then have the same encoding and digest, whichever version wrote them. A member that
+runs an older version can also read any command that uses no newer field.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
 
 _FIRST = 11
-"""So many of VmSpec's fields are as old as the snapshot's format; newer ones follow them."""
+"""Number of VmSpec fields in the original state snapshot format. Newer fields follow them."""
 
 _EMPTY = astuple(VmSpec())
 
 
 def stored(vm: VmRecord) -> VmRecord:
-    """The record to encode."""
+    """Return the record with its spec in stored form, for encoding."""
     spec = stored_spec(vm.spec)
     return vm if spec is vm.spec else replace(vm, spec=spec)
 
 
 def stored_spec(spec: VmSpec) -> VmSpec:
-    """The spec to encode, and for nothing else."""
+    """Return the spec in stored form. Use the result only for encoding."""
     values = astuple(spec)
     kept = (True,) * _FIRST + tuple(map(ne, values[_FIRST:], _EMPTY[_FIRST:]))
     return spec if all(kept) else cast("VmSpec", _form(kept)(*compress(values, kept)))

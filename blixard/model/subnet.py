@@ -1,6 +1,6 @@
-"""The IPv4 network of a node's VMs on nat: who has which address in it. Pure.
+"""Computes addresses in the IPv4 subnet of a node's network nat.
 
-The host has the first address, guests get the others.
+The host has the first address, and guests get the others.
 """
 
 from __future__ import annotations
@@ -12,31 +12,31 @@ _WORD = (1 << 32) - 1
 
 
 def hosts_address(subnet: str) -> str:
-    """The host's own address in its NAT network."""
+    """Return the host's own address in the subnet."""
     return str(IPv4Network(subnet)[1])
 
 
 def guests(subnet: str) -> tuple[str, str]:
-    """The first and the last address for guests."""
+    """Return the first and the last guest address."""
     network = IPv4Network(subnet)
     return str(network[2]), str(network[-2])
 
 
 def room(subnet: str) -> int:
-    """How many guests can have an address."""
-    return IPv4Network(subnet).num_addresses - 3  # the network's own, the host's, the broadcast
+    """Return the number of guest addresses."""
+    return IPv4Network(subnet).num_addresses - 3  # network, host and broadcast addresses
 
 
 def is_guests(subnet: str, address: str) -> bool:
-    """Whether a guest can have this address there."""
+    """Return whether `address` is in the subnet's range for guests."""
     first, last = guests(subnet)
     return IPv4Address(first) <= IPv4Address(address) <= IPv4Address(last)
 
 
 def in_turn(subnet: str, mac: str) -> Iterator[str]:
-    """All addresses for guests, in the order in which dnsmasq looks for a free one for this MAC.
+    """Yield all guest addresses, in the order in which dnsmasq tries them for this MAC.
 
-    So a guest from before addresses were the cluster's own gets the one that it used to have.
+    A guest created before the cluster assigned addresses thus keeps the address that it had.
     """
     start = int(IPv4Address(guests(subnet)[0]))
     count = room(subnet)
@@ -46,7 +46,7 @@ def in_turn(subnet: str, mac: str) -> Iterator[str]:
 
 
 def _sdbm(data: bytes) -> int:
-    """The hash of the sdbm library in 32 bits, which dnsmasq takes of a MAC."""
+    """Return the 32-bit sdbm hash, which dnsmasq computes of a MAC address."""
     value = 0
     for byte in data:
         value = (byte + (value << 6) + (value << 16) - value) & _WORD

@@ -1,4 +1,4 @@
-"""What a VM takes of a host, and of a quota. Pure."""
+"""Computes the CPU and memory that a VM counts against a host's capacity and a quota."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from msgspec import UNSET, UnsetType
 from blixard.model.record import VmRecord
 
 QEMU_MIB = 96
-"""Memory that a QEMU process takes beyond its guest's: 92 MiB of its own were measured, with two
-emulated CPUs that had worked for a while."""
+"""Memory overhead of a QEMU process. 92 MiB was measured with two emulated CPUs after some load."""
 _PAGE_TABLES = 512
-"""The page tables for a guest's memory take one byte for so many."""
+"""Bytes of guest memory per byte of page tables."""
 
 
 class Taken(NamedTuple):
@@ -23,12 +22,12 @@ class Taken(NamedTuple):
 
 
 def taken(vm: VmRecord, *, revert_to: str = "") -> Taken:
-    """The larger of what the VM is to have and what its guest has, or is about to get back.
+    """Return the largest of the VM's spec, its running guest, and the target of a pending revert.
 
-    A running guest keeps what it was started with until it is started anew, whatever its spec says
-    by then; a revert gives it what it had when the snapshot was taken.
+    A running guest keeps the resources that it started with until it restarts, even if the spec
+    shrinks. A revert restores the resources that the guest had when the snapshot was taken.
 
-    :param revert_to: the snapshot that it is to be ordered back to now.
+    :param revert_to: the snapshot of a revert that is about to be requested.
     """
     vcpus = _larger(vm.spec.vcpus, vm.report.vcpus)
     memory_mib = _larger(vm.spec.memory_mib, vm.report.memory_mib)
@@ -42,7 +41,7 @@ def taken(vm: VmRecord, *, revert_to: str = "") -> Taken:
 
 
 def taken_of_host(vm: VmRecord) -> Taken:
-    """What the VM takes of its host while its guest is on, with what QEMU and the kernel need."""
+    """Return the host resources that the running VM uses, including QEMU and kernel overhead."""
     vcpus, memory_mib = taken(vm)
     return Taken(vcpus, memory_mib + QEMU_MIB + memory_mib // _PAGE_TABLES)
 

@@ -1,7 +1,6 @@
-"""Tenants: the names by which VMs, images, volumes and tokens are kept apart.
+"""Names the built-in tenants. Tenants isolate VMs, images, volumes and tokens from each other.
 
-Records leave the tenant out (UNSET) where it is the default one, so that states without tenants
-keep the bytes that they had.
+Records store the default tenant as UNSET, so that states without tenants keep their encoding.
 """
 
 from __future__ import annotations
@@ -9,16 +8,16 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 
 DEFAULT = "default"
-"""Whose everything is that says no other."""
+"""The tenant of every resource that specifies no other."""
 SHARED = "shared"
-"""Its images are everybody's to use; it has nothing else."""
+"""The tenant whose images all tenants may use. It owns only images."""
 
 
 def named(stored: str | UnsetType) -> str:
-    """The tenant's name, from what a record holds."""
+    """Return the tenant name for the value stored in a record."""
     return DEFAULT if stored is UNSET else stored
 
 
 def stored(name: str) -> str | UnsetType:
-    """What a record holds of a tenant's name."""
+    """Return the value to store in a record for a tenant name."""
     return UNSET if name in {"", DEFAULT} else name

@@ -1,4 +1,4 @@
-"""Times of day and days of the week as people type them. Pure."""
+"""Parses times of day and days of the week from user input."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from blixard.model.validate import shown
 
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 WEEKDAYS = tuple(day[:3] for day in _DAYS)
-"""As they are kept, in the order of ``date.weekday()``."""
+"""The stored names of the days, in the order of ``date.weekday()``."""
 
 _TIME = re.compile(
     r"(?P<hour>[0-9]{1,2})(?:[:.h](?P<minute>[0-9]{2})(?::00)?|h)?\s*(?:(?P<half>[ap])\.?m\.?)?"
@@ -21,15 +21,21 @@ _RANGE = re.compile(r"\s*(?:-|\u2013|\.\.| to )\s*")
 
 
 def times(texts: Iterable[str]) -> tuple[str, ...]:
-    """Times such as ``2:30``, ``14h30``, ``2:30 pm`` or ``noon``, several with commas between
-    them: as ``HH:MM``, in order, none twice. :raises SpellingError: otherwise.
+    """Parse comma-separated times such as ``2:30``, ``14h30``, ``2:30 pm`` or ``noon``.
+
+    Return them as ``HH:MM``, sorted and without duplicates.
+
+    :raises SpellingError: if a time is invalid.
     """
     return tuple(sorted(set(map(_time, _parts(texts)))))
 
 
 def weekdays(texts: Iterable[str]) -> tuple[str, ...]:
-    """Days such as ``Sunday``, ``sat,sun``, ``mon-fri`` or ``weekdays``: of WEEKDAYS, in order.
-    None at all for all seven. :raises SpellingError: otherwise.
+    """Parse days such as ``Sunday``, ``sat,sun``, ``mon-fri`` or ``weekdays``.
+
+    Return names from WEEKDAYS in order, or an empty tuple for all seven days.
+
+    :raises SpellingError: if a day is invalid.
     """
     found = {day for part in _parts(texts) for day in _days(part)}
     return () if len(found) == len(_DAYS) else tuple(WEEKDAYS[day] for day in sorted(found))

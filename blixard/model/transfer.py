@@ -1,4 +1,4 @@
-"""Images on their way from node to node, as people and other nodes are told of them."""
+"""Status types for image transfers between nodes."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from blixard.model.base import Value
 
 
 class Carrier(StrEnum):
-    """What a connection to a peer runs over."""
+    """The transport of a connection to a peer."""
 
-    LANE = "lane"  # TLS of its own, beside the node's other traffic
+    LANE = "lane"  # a data channel: a dedicated TLS connection for bulk data
     GRPC = "grpc"
     QUIC = "quic"
 
 
 class TransferPhase(StrEnum):
-    """Where a transfer stands."""
+    """The phase of a transfer."""
 
-    WAITING = "waiting"  # for its turn, or for somebody who has the image
-    COPYING = "copying"  # what other images on this node already have of it
+    WAITING = "waiting"  # queued, or no source node is available
+    COPYING = "copying"  # copying chunks that other images on this node contain
     FETCHING = "fetching"
-    VERIFYING = "verifying"  # the whole file is read once more
+    VERIFYING = "verifying"  # rereading the complete file
     DONE = "done"
     FAILED = "failed"
     CANCELLED = "cancelled"
 
 
 class Priority(StrEnum):
-    """What a transfer is for; a later word gives way to an earlier one."""
+    """The purpose of a transfer, from highest to lowest priority."""
 
     MIGRATION = "migration"
     BOOT = "boot"
@@ -36,15 +36,15 @@ class Priority(StrEnum):
     PREFETCH = "prefetch"
 
     def goes_before(self, other: Priority) -> bool:
-        """Whether the other one gives way to it."""
+        """Return whether this priority is higher than `other`."""
         order = list(Priority)
         return order.index(self) < order.index(other)
 
 
 class Source(Value, frozen=True):
-    """What one peer has given to a transfer.
+    """One peer's contribution to a transfer.
 
-    `problem` says why nothing more is taken from it, or is ''.
+    `problem` explains why the peer is no longer used, or is ''.
     """
 
     node: str
@@ -55,10 +55,10 @@ class Source(Value, frozen=True):
 
 
 class Transfer(Value, frozen=True):
-    """One image on its way to one node.
+    """The transfer of one image to one node.
 
-    `done_bytes` of `total_bytes` are here and verified, holes counted in both; `reused_bytes` of
-    them were on the node already, within other images; `wire_bytes` came over the network.
+    `done_bytes` of `total_bytes` are present and verified; both include holes. Of these,
+    `reused_bytes` came from other images on the node. `wire_bytes` came over the network.
     """
 
     sha256: str

@@ -1,4 +1,4 @@
-"""The transports between nodes, and what the strategy that chooses between them is told."""
+"""Settings and status types for the transports between nodes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from blixard.model.base import Value
 
 
 class TransportKind(StrEnum):
-    """A transport between nodes, in the words of the configuration."""
+    """A transport between nodes, as named in the configuration."""
 
     GRPC = "grpc"
     IROH = "iroh"  # QUIC
@@ -23,7 +23,7 @@ class TransportMode(StrEnum):
 
 
 class RaftTransport(StrEnum):
-    """How the transport of Raft's messages is found."""
+    """How the transport for Raft messages is chosen."""
 
     ALWAYS_GRPC = "always_grpc"
     ALWAYS_IROH = "always_iroh"
@@ -31,7 +31,7 @@ class RaftTransport(StrEnum):
 
 
 class ServiceGroup(StrEnum):
-    """Calls that take the same transport."""
+    """A group of calls that use the same transport."""
 
     HEALTH = "health"
     STATUS = "status"
@@ -44,18 +44,18 @@ class ServiceGroup(StrEnum):
 
 
 class CircuitState(StrEnum):
-    """Whether calls take a transport to a node."""
+    """The state of the circuit breaker for one transport to one node."""
 
-    CLOSED = "closed"  # they do
-    OPEN = "open"  # it failed: they go another way for a while
-    HALF_OPEN = "half_open"  # one probe is trying it, they still go another way
+    CLOSED = "closed"  # calls use the transport
+    OPEN = "open"  # the transport failed, so calls avoid it for a while
+    HALF_OPEN = "half_open"  # a probe is testing the transport; calls still avoid it
 
 
 class TransportLink(Value, frozen=True):
-    """One transport to one other node, as calls have found it since the daemon started.
+    """The health of one transport to one other node, as observed since the daemon started.
 
-    `error` says why it is not closed, `retry_in_ms` when an open one is tried again.
-    `round_trip_us` is of probes, smoothed; 0: there was none.
+    `error` explains why the circuit is not closed. `retry_in_ms` is the time until an open circuit
+    is probed. `round_trip_us` is the smoothed round-trip time of probes; 0 if there were none.
     """
 
     node: str = ""
@@ -67,10 +67,10 @@ class TransportLink(Value, frozen=True):
 
 
 class TransportUse(Value, frozen=True):
-    """What a transport has carried of one service group since the daemon started.
+    """Call statistics for one transport and service group since the daemon started.
 
-    `fallbacks` are the calls that it took over from the preferred one, `errors` those that it lost,
-    `answer_us` is the mean time until an answer began; 0: nothing was timed.
+    `fallbacks` counts calls taken over from the preferred transport, and `errors` counts calls lost
+    in transport. `answer_us` is the mean time to the start of a reply; 0 if no call was timed.
     """
 
     transport: TransportKind = TransportKind.GRPC

@@ -1,4 +1,4 @@
-"""What one node lets another one in with, for a VM that moves."""
+"""Defines the offer with which a migration's target admits the source's tunnel."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ _PORT_MAX = 65535
 
 
 class TunnelOffer(Value, frozen=True):
-    """Where the target of a migration takes the source's tunnel, and the ticket that opens it.
+    """The address at which a migration's target accepts the tunnel, and the ticket that opens it.
 
-    :param node: the target, by its name.
-    :param operation: the id of the migration that it is for.
-    :param host: empty where the target takes tunnels at its own address.
+    :param node: the name of the target.
+    :param operation: the ID of the migration.
+    :param host: empty if the target accepts tunnels at its own address.
     """
 
     node: str
@@ -23,9 +23,12 @@ class TunnelOffer(Value, frozen=True):
     ticket: bytes
 
     def check(self) -> None:
-        """:raises BlixardError: UNAVAILABLE where it makes no sense, as a member may have sent it.
+        """Validate an offer that was received from another member.
 
-        Nobody may connect to such a port: the system's library takes it for another one.
+        Never connect to an out-of-range port: the system library would interpret it as another
+        port.
+
+        :raises BlixardError: UNAVAILABLE if the port is out of range.
         """
         if not 0 < self.port <= _PORT_MAX:
             raise BlixardError(

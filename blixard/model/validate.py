@@ -1,7 +1,8 @@
-"""Syntax of requests: what can be judged from the request alone.
+"""Validates request fields, without consulting the cluster's state.
 
-Every refusal names the field by its path, the value, and what would be right. Patterns are
-ASCII only, so that no look-alike passes and no Unicode table decides.
+Each error names the field's path, the value, and what would be valid. The checks raise BlixardError
+with code INVALID_ARGUMENT. Patterns are ASCII only, so that look-alike characters are rejected and
+results do not depend on Unicode tables.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ DISK_SERIAL_BYTES = 20
 
 
 def shown(value: str) -> str:
-    """A value as errors quote it: escaped, and cut where it is long."""
+    """Format a value for an error message: escaped, and truncated if it is long."""
     text = ascii(value[:_VALUE_SHOWN])
     return text if len(value) <= _VALUE_SHOWN else f"{text} (cut, {len(value)} characters)"
 
@@ -56,7 +57,7 @@ def _match(pattern: re.Pattern[str], field: str, value: str, right: str) -> None
 
 
 def vm_name(value: str, field: str = "name") -> None:
-    """A VM's name: a DNS label (RFC 1123). :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a VM name: a DNS label (RFC 1123)."""
     _match(
         _DNS_LABEL,
         field,
@@ -66,7 +67,7 @@ def vm_name(value: str, field: str = "name") -> None:
 
 
 def hostname(value: str, field: str = "hostname") -> None:
-    """A host name: DNS labels joined by dots. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a host name: DNS labels joined by dots."""
     limit = BY_NAME["hostname"].maximum
     right = f"a DNS name in lower case of at most {limit} characters"
     if len(value) > limit:
@@ -75,7 +76,7 @@ def hostname(value: str, field: str = "hostname") -> None:
 
 
 def image_name(value: str, field: str = "name") -> None:
-    """An image's name. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a valid image name."""
     _match(
         _IMAGE_NAME,
         field,
@@ -88,7 +89,7 @@ def image_name(value: str, field: str = "name") -> None:
 
 
 def image_version(value: str, field: str = "version") -> None:
-    """An image's version. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a valid image version."""
     _match(
         _IMAGE_VERSION,
         field,
@@ -99,12 +100,12 @@ def image_version(value: str, field: str = "version") -> None:
 
 
 def sha256(value: str, field: str = "sha256") -> None:
-    """A SHA-256 in hexadecimal. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a SHA-256 in lower-case hexadecimal."""
     _match(_SHA256, field, value, "64 lower-case hexadecimal digits")
 
 
 def token_id(value: str, field: str = "id") -> None:
-    """A token's id. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a valid token ID."""
     _match(_TOKEN_ID, field, value, "12 lower-case hexadecimal digits")
 
 
@@ -128,7 +129,7 @@ def image_reference(value: str, field: str = "spec.image") -> tuple[str, str, st
 def string_map(
     value: Mapping[str, str], field: str, *, entries: int, bytes_max: int = MAP_VALUE_BYTES
 ) -> None:
-    """Labels or metadata: at most `entries` pairs, values of at most `bytes_max` bytes.
+    """Check labels or metadata: at most `entries` pairs, with values of at most `bytes_max` bytes.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -145,14 +146,14 @@ def string_map(
 
 
 def text(field: str, value: str, bytes_max: int) -> None:
-    """A line of free text. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is one line of at most `bytes_max` bytes."""
     _text(field, value, bytes_max, multiline=False)
 
 
 def _text(field: str, value: str, bytes_max: int, *, multiline: bool) -> None:
     try:
         size = len(value.encode())
-    except UnicodeEncodeError as error:  # the text may be secret: name no part of it
+    except UnicodeEncodeError as error:  # the text may be secret, so do not quote it
         where = f"the character at position {error.start} is half of a surrogate pair"
         raise invalid(field, f"must be text that UTF-8 can hold: {where}") from None
     if size > bytes_max:
@@ -173,7 +174,7 @@ def _integer(row: Field, value: int, field: str) -> None:
 
 
 def network_name(value: str, field: str = "network") -> None:
-    """The name of a network. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a valid network name."""
     _match(
         NETWORK_NAME,
         field,
@@ -184,22 +185,25 @@ def network_name(value: str, field: str = "network") -> None:
 
 
 def mac(value: str, field: str = "mac") -> None:
-    """An interface's address, after `spelling.mac`. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a usable MAC address in normalized form.
+
+    `blixard.model.spelling.mac` produces that form.
+    """
     _match(_MAC, field, value, "six hexadecimal pairs, as in 52:54:00:12:34:56")
     if int(value[:2], 16) & 1:
         raise invalid(field, f"{value} is a multicast address: make the first pair even")
     if value == "00:00:00:00:00:00" or value.startswith("fe:"):
-        # libvirt makes the address of the host's end of a card by writing fe in front.
+        # libvirt derives the MAC of the host-side device by setting the first byte to fe.
         raise invalid(field, f"{value} is reserved: take one like 52:54:00:12:34:56")
 
 
 def nat_address(value: str, field: str = "address") -> None:
-    """The address of an interface on network nat. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is an IPv4 address, as network nat requires."""
     _match(_IPV4, field, value, "an IPv4 address such as 192.168.147.10")
 
 
 def nics(value: tuple[NicSpec, ...], field: str) -> None:
-    """A VM's interfaces. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless a VM's network interfaces are valid."""
     limit = BY_NAME["nics"].maximum
     if len(value) > limit:
         raise invalid(field, f"{len(value)} interfaces are too many: at most {limit}")
@@ -216,7 +220,7 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
             raise invalid(
                 f"{where}.forwards", f"ports are forwarded on network nat, not {nic.network}"
             )
-        ports = (("forwards", f"port {one.host_port}") for one in nic.forwards or ())
+        ports = (("forwards", f"port {forward.host_port}") for forward in nic.forwards or ())
         for name, value_ in (("mac", nic.mac), ("address", nic.address or ""), *ports):
             if value_ and value_ in seen:
                 raise invalid(f"{where}.{name}", f"{value_} is given twice: each has its own")
@@ -226,12 +230,12 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
 def _networks(value: tuple[str, ...], field: str) -> None:
     if len(value) > (limit := BY_NAME["nics"].maximum):
         raise invalid(field, f"{len(value)} networks are too many: at most {limit}")
-    for place, name in enumerate(value):
-        network_name(name, f"{field}[{place}]")
+    for index, name in enumerate(value):
+        network_name(name, f"{field}[{index}]")
 
 
 def tenant(value: str, field: str = "tenant", *, shared: bool = False) -> None:
-    """A tenant's name: a DNS label (RFC 1123); that for shared images only with `shared`.
+    """Check that a tenant name is a DNS label (RFC 1123). The shared tenant requires `shared`.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -241,18 +245,18 @@ def tenant(value: str, field: str = "tenant", *, shared: bool = False) -> None:
 
 
 def volume_name(value: str, field: str = "name") -> None:
-    """A volume's name: a DNS label (RFC 1123). :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a volume name: a DNS label (RFC 1123)."""
     vm_name(value, field)
 
 
 def volume_size(value: int, field: str = "size_mib") -> None:
-    """A volume's size in MiB. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is a valid volume size in MiB."""
     if not 1 <= value <= SIZE_MIB_MAX:
         raise invalid(field, f"{value} is out of range: 1 to {SIZE_MIB_MAX} MiB")
 
 
 def disks(value: tuple[DiskSpec, ...], field: str) -> None:
-    """The volumes of a VM. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless a VM's list of volumes is valid."""
     limit = BY_NAME["disks"].maximum
     if len(value) > limit:
         raise invalid(field, f"{len(value)} disks are too many: at most {limit}")
@@ -262,31 +266,31 @@ def disks(value: tuple[DiskSpec, ...], field: str) -> None:
         check_fields(disk, DISK, f"{where}.")
         serial = disk_serial(disk.volume)
         if (other := seen.get(serial)) is not None:
-            right = (
+            problem = (
                 "it is given twice"
                 if other == disk.volume
                 else f"in the guest it would look like {other}: both begin with {serial}"
             )
-            raise invalid(f"{where}.volume", f"{shown(disk.volume)} is not valid here: {right}")
+            raise invalid(f"{where}.volume", f"{shown(disk.volume)} is not valid here: {problem}")
         seen[serial] = disk.volume
 
 
 def disk_serial(volume: str) -> str:
-    """What a guest sees of a volume's name: virtio-blk has room for 20 bytes
+    """Return the disk serial that a guest sees: the volume name, truncated to virtio-blk's 20 bytes
     (VIRTIO_BLK_ID_BYTES; virtio 1.2, section 5.2.6).
     """
     return volume[:DISK_SERIAL_BYTES]
 
 
 def placement(value: PlacementSpec, field: str) -> None:
-    """Where a VM may go. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless a VM's placement constraints are valid."""
     check_fields(value, PLACEMENT, f"{field}.")
-    for one, other in (("apart", "together"), ("prefer_apart", "prefer_together")):
-        for name in getattr(value, one):
-            if name in getattr(value, other):
+    for apart, together in (("apart", "together"), ("prefer_apart", "prefer_together")):
+        for name in getattr(value, apart):
+            if name in getattr(value, together):
                 raise invalid(
-                    f"{field}.{one}",
-                    f"{name} is in {other} as well: no two VMs can be both apart and together",
+                    f"{field}.{apart}",
+                    f"{name} is in {together} as well: no two VMs can be both apart and together",
                 )
 
 
@@ -294,14 +298,14 @@ def _groups(value: tuple[str, ...], field: str) -> None:
     limit = BY_NAME["placement"].maximum
     if len(value) > limit:
         raise invalid(field, f"{len(value)} groups are too many: at most {limit}")
-    for place, name in enumerate(value):
-        vm_name(name, f"{field}[{place}]")
-        if name in value[:place]:
-            raise invalid(f"{field}[{place}]", f"{name} is given twice")
+    for index, name in enumerate(value):
+        vm_name(name, f"{field}[{index}]")
+        if name in value[:index]:
+            raise invalid(f"{field}[{index}]", f"{name} is given twice")
 
 
 def mask(names: Iterable[str], field: str = "update_mask") -> None:
-    """Names of VmSpec fields. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless all names are fields of VmSpec other than `name`."""
     for name in names:
         if name not in BY_NAME or name == "name":
             known = [row.name for row in FIELDS if row.name != "name"]
@@ -309,9 +313,9 @@ def mask(names: Iterable[str], field: str = "update_mask") -> None:
 
 
 def vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
-    """The fields of `spec` named in `given`, each by its row of the field table.
+    """Check the fields of `spec` that are named in `given` against the field table.
 
-    :raises BlixardError: INVALID_ARGUMENT for the first that is not valid.
+    :raises BlixardError: INVALID_ARGUMENT for the first invalid field.
     """
     vm_name(spec.name, "spec.name")
     for name, rule in SPEC.items():
@@ -326,12 +330,12 @@ def stored_vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
 
 
 def is_caller(value: str) -> bool:
-    """Whether a text can be the name that a caller gives itself: printable ASCII, not long."""
+    """Return whether a text is a valid caller name: printable ASCII of limited length."""
     return len(value) <= CALLER_MAX and value.isascii() and (value.isprintable() or not value)
 
 
 def caller(value: str) -> None:
-    """The name that a caller gives itself. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the name that a caller declares for itself is valid."""
     if not is_caller(value):
         raise invalid(
             "caller", f"must be printable ASCII of at most {CALLER_MAX} bytes, as in 'AWX job 42'"
@@ -339,29 +343,32 @@ def caller(value: str) -> None:
 
 
 def seconds(value: float, field: str, *, maximum: int) -> None:
-    """A duration from 0 to `maximum` seconds. :raises BlixardError: INVALID_ARGUMENT."""
+    """Raise INVALID_ARGUMENT unless the value is from 0 to `maximum` seconds."""
     if not 0 <= value <= maximum:  # NaN fails this as well
         raise invalid(field, f"{value} is out of range: 0 to {maximum} seconds")
 
 
 def _written(check: Callable[[Any, str], object], pattern: str, *, but: str = "") -> Rule:
-    """A text that must be there. ECMA 262 reads the pattern as Python does."""
+    """Return the rule for a required string. `pattern` must mean the same in ECMA 262."""
     return Rule(check, {"pattern": f"^{but}(?:{pattern})$"}, required=True)
 
 
 def line(bytes_max: int) -> Rule:
-    """A line of free text; a schema counts characters, which are never more than the bytes."""
+    """Return the rule for one line of text.
+
+    JSON Schema counts characters instead of bytes, so the schema is never stricter than the check.
+    """
     keywords = {"maxLength": bytes_max, "pattern": f"^{_LINE}$"}
     return Rule(lambda value, field: text(field, value, bytes_max), keywords)
 
 
 def absolute(bytes_max: int) -> Mapping[str, Any]:
-    """The keywords for an absolute path."""
+    """Return the JSON Schema keywords for an absolute path."""
     return {"maxLength": bytes_max, "pattern": f"^/{_LINE}$"}
 
 
 def string_maps(entries: int) -> Rule:
-    """As `string_map`."""
+    """Return the rule that corresponds to `string_map`."""
     return Rule(
         lambda value, field: string_map(value, field, entries=entries),
         {
@@ -420,7 +427,7 @@ PROTECT: Mapping[str, Rule] = {
 
 
 def _of_spec(row: Field) -> Rule:
-    """The rule that a row of the field table comes to."""
+    """Return the rule for a row of the field table."""
     if row.name == "name":
         return VM_NAME
     if row.name == "image":
@@ -443,7 +450,7 @@ def _of_spec(row: Field) -> Rule:
         limits = {"minimum": row.minimum, "maximum": row.maximum}
         return Rule(partial(_integer, row), or_empty(limits, 0) if row.minimum else limits)
     if row.type in {FieldType.CHOICE, FieldType.BOOLEAN}:
-        return NO_RULE  # both wires decode nothing else
+        return NO_RULE  # JSON and protobuf decoding already reject other values
     if row.name in {"user_data", "network_config"}:
         return Rule(
             lambda value, field: _text(field, value, row.maximum, multiline=True),
@@ -453,4 +460,4 @@ def _of_spec(row: Field) -> Rule:
 
 
 SPEC: Mapping[str, Rule] = {row.name: _of_spec(row) for row in FIELDS}
-"""The rules for VmSpec, whose fields count where they are given."""
+"""The rules for the fields of VmSpec. Only fields that are given are checked."""

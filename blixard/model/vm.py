@@ -1,4 +1,4 @@
-"""Virtual machines: what is wanted (spec), what is seen (status), and the legal transitions."""
+"""Defines a VM's desired state (spec), its observed state (status), and the legal transitions."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class VmState(StrEnum):
 
 
 class Power(StrEnum):
-    """What a caller last asked of a VM's power."""
+    """A VM's desired power state, as last requested by a caller."""
 
     RUNNING = "running"
     STOPPED = "stopped"
@@ -38,12 +38,12 @@ class Power(StrEnum):
 
 
 class PowerAction(StrEnum):
-    """How an order to run is carried out where switching on does not say it all."""
+    """How a request to run is carried out, if it is not a plain start."""
 
-    RESUME = "resume"  # lets a paused guest go on, and boots nothing
+    RESUME = "resume"  # resumes a paused guest, and never boots a stopped VM
     RESTART = "restart"  # off, then on
     RESET = "reset"  # presses the reset button
-    REVERT = "revert"  # goes back to a snapshot
+    REVERT = "revert"  # reverts to a snapshot
 
 
 class DesiredState(StrEnum):
@@ -54,7 +54,7 @@ class DesiredState(StrEnum):
     STARTED = "started"
     STOPPED = "stopped"
     PAUSED = "paused"
-    RESTARTED = "restarted"  # on, from a start of its own: the one that acts each time
+    RESTARTED = "restarted"  # running after a new start; the only state that is not idempotent
 
 
 class WaitCondition(StrEnum):
@@ -72,26 +72,26 @@ class WaitCondition(StrEnum):
 
 
 class Firmware(StrEnum):
-    """What starts the guest's boot loader."""
+    """The firmware that starts the guest's boot loader."""
 
     BIOS = "bios"
     UEFI = "uefi"
 
 
 class Graphics(StrEnum):
-    """How the guest's screen is reached."""
+    """The guest's graphical display."""
 
-    NONE = "none"  # there is no screen
-    VNC = "vnc"  # through OpenVmDisplay alone: nothing listens
+    NONE = "none"  # no display
+    VNC = "vnc"  # reachable only through OpenVmDisplay; no network port is opened
 
 
 _S = VmState
 _SETTLED = frozenset({_S.RUNNING, _S.PAUSED, _S.STOPPED, _S.FAILED, _S.UNKNOWN, _S.DELETING})
 
 TRANSITIONS: dict[VmState, frozenset[VmState]] = {
-    # Guests change state behind our back (power button, crash, virsh), so every state that a
-    # hypervisor can report is reachable from every other settled one. What is excluded is
-    # going back to CREATING, leaving DELETING, and migrating what does not run.
+    # Guests change state outside Blixard (power button, crash, virsh), so every state that a
+    # hypervisor can report is reachable from every other settled state. The table excludes
+    # returning to CREATING, leaving DELETING, and migrating a guest that is not running.
     _S.CREATING: _SETTLED | {_S.STARTING},
     _S.STARTING: _SETTLED | {_S.STOPPING},
     _S.RUNNING: _SETTLED | {_S.STOPPING, _S.STARTING, _S.MIGRATING},
@@ -103,28 +103,29 @@ TRANSITIONS: dict[VmState, frozenset[VmState]] = {
     _S.UNKNOWN: _SETTLED | {_S.STARTING, _S.STOPPING, _S.MIGRATING},
     _S.DELETING: frozenset(),
 }
-"""The one transition table: state -> states it may be reported as next."""
+"""Maps each state to the states that may be reported next."""
 
 
 def may_follow(old: VmState, new: VmState) -> bool:
-    """Whether a status report may move a VM from `old` to `new`; staying is always legal."""
+    """Return whether a report may change a VM's state from `old` to `new`. No change is legal."""
     return old is new or new in TRANSITIONS[old]
 
 
 USER_NETWORK = "user"
-"""QEMU's user network: the guest reaches out, and nothing reaches in."""
+"""QEMU's user networking: outbound connections only."""
 NAT_NETWORK = "nat"
-"""A network of the node's own: guests and their host reach each other, and guests reach out."""
+"""A node-local network: guests and the host reach each other, and guests have outbound access."""
 BUILT_IN_NETWORKS = (USER_NETWORK, NAT_NETWORK)
 
 
 class NicSpec(Value, frozen=True):
-    """One network interface: on a built-in network or one of its node's. `mac` '' is drawn.
+    """A network interface on a built-in or configured network. An empty `mac` is generated.
 
-    `address` is what it has on network nat. In a wish it is UNSET where any will do. In a record it
-    is UNSET where the node's DHCP server chooses, as it did before ADDRESSES_LEVEL, and '' where
-    the VM came from a node at which its address was another: its node then gives it one.
-    `forwards` are the ports of its host that lead to it there; UNSET where there are none.
+    `address` is the interface's address on network nat. In a request, UNSET means any address. In a
+    record, UNSET means that the node's DHCP server chooses, as it did before ADDRESSES_LEVEL, and
+    '' means that the VM came from a node where it had a different address, so its node must assign
+    one. `forwards` are the host ports forwarded to the interface on network nat; UNSET if there are
+    none.
     """
 
     network: str = USER_NETWORK
@@ -134,10 +135,10 @@ class NicSpec(Value, frozen=True):
 
 
 class DiskSpec(Value, frozen=True):
-    """A volume to attach, by its name.
+    """A volume to attach, by name.
 
-    `size_mib` is the volume's: 0 leaves it as it is, more grows it, and makes the volume where
-    there is none.
+    `size_mib` 0 leaves the volume's size unchanged. A larger size grows the volume, or creates it
+    if it does not exist.
     """
 
     volume: str = ""
@@ -148,13 +149,13 @@ class DiskSpec(Value, frozen=True):
 class Autostart(StrEnum):
     """Whether a VM starts when its host has booted."""
 
-    PREVIOUS = "previous"  # if it was on before
+    PREVIOUS = "previous"  # if it was running before
     ALWAYS = "always"
     NEVER = "never"
 
 
 class VmSpec(Value, frozen=True):
-    """What a VM should be. Fields, units, defaults and limits: blixard.model.vm_fields."""
+    """A VM's desired configuration. See `blixard.model.vm_fields` for units, defaults, limits."""
 
     name: str = ""
     description: str = ""
@@ -191,22 +192,23 @@ class VmSpec(Value, frozen=True):
 
     @property
     def most_vcpus(self) -> int:
-        """How many CPUs the guest can come to have while it runs."""
+        """The maximum number of vCPUs that the guest can have without a restart."""
         return self.max_vcpus or self.vcpus
 
     @property
     def most_memory_mib(self) -> int:
-        """How much memory the guest can come to have while it runs; what its host must hold."""
+        """The maximum memory that the guest can have without a restart; the host must fit it."""
         return self.max_memory_mib or self.memory_mib
 
 
 class VmStatus(Value, frozen=True):
-    """What the owning node last reported. `since_ms` is when `state` was entered (Unix ms).
+    """A VM's observed state, as last reported by its node.
 
-    `agent_connected`: a guest agent is there, and `addresses` are those that it tells. `vcpus`
-    and `memory_mib` are what the running guest has now; 0 while it is off. `machine` is its machine
-    type. `protection` is None for a VM without standby copies. `disk_damage` says which of its own
-    disks failed their check; '' for none.
+    `since_ms` is when `state` was entered (Unix ms). If `agent_connected` is true, a guest agent
+    responds, and `addresses` come from it. `vcpus` and `memory_mib` are the running guest's current
+    values; 0 while it is stopped. `machine` is its machine type. `protection` is the replication
+    status; None for a VM without replication. `disk_damage` describes which of the VM's own disks
+    failed their check; '' for none.
     """
 
     state: VmState = VmState.CREATING
@@ -223,19 +225,20 @@ class VmStatus(Value, frozen=True):
 
 
 class SnapshotState(StrEnum):
-    """The life of a snapshot."""
+    """The life-cycle state of a snapshot."""
 
     CREATING = "creating"
     READY = "ready"
     DELETING = "deleting"
-    FAILED = "failed"  # it was not taken, or its node no longer has it
+    FAILED = "failed"  # the snapshot was not taken, or the node no longer has it
 
 
 class VmSnapshot(Value, frozen=True):
-    """A snapshot as callers see it.
+    """The public view of a VM snapshot.
 
-    `power` is what the guest was doing; `memory` says that its memory is part of the snapshot.
-    `disk_mib` is the root disk's size then. `code` and `message` say what went wrong last.
+    `power` and `disk_mib` are the guest's power state and the root disk's size when it was taken.
+    `memory` is whether it includes the guest's memory. `code` and `message` describe the last
+    error.
     """
 
     name: str = ""
@@ -250,13 +253,13 @@ class VmSnapshot(Value, frozen=True):
 
 
 class Vm(Value, frozen=True):
-    """A VM as callers see it: secrets replaced by their fingerprints.
+    """The public view of a VM, with secrets replaced by their fingerprints.
 
-    `user_data_sha256` is an HMAC-SHA-256 (hex) under a key of the cluster: equal for equal
-    texts within it, and nothing that a guess could be checked against without that key.
-    `reverting_to` is the snapshot that it is about to be taken back to, if any. `platform` is the
-    number of the one that its guest gets at a start; 0: its host's own CPU. `home` is the node that
-    it was put on by name, and returns to; '' where any node will do.
+    `user_data_sha256` is an HMAC-SHA-256 (hex) under a cluster key: equal texts have equal values
+    within the cluster, but a guess cannot be checked without that key. `reverting_to` is the
+    snapshot of a pending revert, if any. `platform` is the number of the CPU baseline that the
+    guest gets at a start; 0 for the host's CPU. `home` is the node that the VM was explicitly
+    placed on, and returns to; '' if it has none.
     """
 
     uuid: str = ""

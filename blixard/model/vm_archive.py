@@ -1,16 +1,16 @@
-"""A VM in a file: an uncompressed tar archive that ``tar`` and ``sha256sum -c`` understand.
+"""Defines the VM archive format: an uncompressed tar file for ``tar`` and ``sha256sum -c``.
 
-Three regular members in this order, and nothing else:
+An archive has exactly three regular files, in this order:
 
 ``SHA256SUMS``
-    the sums of the other two, as sha256sum(1) writes them;
+    the checksums of the other two files, in the format of sha256sum(1);
 ``vm.json``
-    a :class:`Manifest`: the specification without its image, its discs and its user-data; and the
-    variables of its firmware and the state of its TPM, where it has any;
+    a :class:`Manifest`: the spec without its image, discs and user-data, plus the UEFI variables
+    and the TPM state, if the VM has them;
 ``disk.qcow2`` or ``disk.raw``
-    the root disk as an image that needs no other.
+    the root disk, as an image without a backing file.
 
-Format: POSIX ustar headers; sizes of 8 GiB and more as GNU tar writes them (base 256).
+Headers are POSIX ustar. Sizes of 8 GiB and more use GNU tar's base-256 encoding.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ KIND = "blixard-vm"
 VERSION = 1
 SUMS, MANIFEST = "SHA256SUMS", "vm.json"
 DISKS = {f"disk.{format_.value}": format_ for format_ in ImageFormat}
-"""Name of the disk's member -> its format."""
+"""Maps the name of the disk member to its format."""
 
 BLOCK_BYTES = tarfile.BLOCKSIZE
 END = bytes(2 * BLOCK_BYTES)
@@ -44,7 +44,7 @@ _LINE = re.compile(r"([0-9a-f]{64}) [ *]([A-Za-z0-9.]{1,32})")
 
 
 class Manifest(Value, frozen=True):
-    """What ``vm.json`` says. `created_at_ms` is when the archive was made (Unix ms)."""
+    """The content of ``vm.json``. `created_at_ms` is when the archive was created (Unix ms)."""
 
     kind: str
     version: int
@@ -54,21 +54,21 @@ class Manifest(Value, frozen=True):
 
 
 def header(name: str, size: int, at_ms: int) -> bytes:
-    """The block before a member's content."""
+    """Return the tar header block of a member."""
     member = tarfile.TarInfo(name)
     member.size, member.mtime = size, at_ms // 1000
     return member.tobuf(tarfile.GNU_FORMAT)
 
 
 def padding(size: int) -> int:
-    """The zero bytes that follow a member's content."""
+    """Return the number of zero bytes that follow a member's content."""
     return -size % BLOCK_BYTES
 
 
 def read_header(block: bytes) -> tuple[str, int]:
-    """The name of a member and its size in bytes.
+    """Parse a tar header block into the member's name and its size in bytes.
 
-    :raises BlixardError: INVALID_ARGUMENT unless it is a regular file with a plain header.
+    :raises BlixardError: INVALID_ARGUMENT unless the member is a regular file with a plain header.
     """
     try:
         member = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
@@ -83,12 +83,12 @@ def read_header(block: bytes) -> tuple[str, int]:
 
 
 def sums_text(manifest: str, disk_name: str, disk: str) -> bytes:
-    """The content of ``SHA256SUMS``, from the sums of the other members (hex)."""
+    """Return the content of ``SHA256SUMS``, given the checksums (hex) of the other members."""
     return f"{manifest}  {MANIFEST}\n{disk}  {disk_name}\n".encode()
 
 
 def read_sums(data: bytes) -> dict[str, str]:
-    """Name -> sum. :raises BlixardError: INVALID_ARGUMENT."""
+    """Parse ``SHA256SUMS`` into a map from name to checksum, or raise INVALID_ARGUMENT."""
     found: dict[str, str] = {}
     for line in data.decode("ascii", "replace").splitlines():
         match = _LINE.fullmatch(line)
@@ -101,7 +101,7 @@ def read_sums(data: bytes) -> dict[str, str]:
 
 
 def read_manifest(data: bytes) -> Manifest:
-    """What ``vm.json`` says, judged as to its form. :raises BlixardError: INVALID_ARGUMENT."""
+    """Parse ``vm.json`` and check its structure, or raise INVALID_ARGUMENT."""
     try:
         manifest = msgspec.json.decode(data, type=Manifest)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
@@ -118,7 +118,7 @@ def read_manifest(data: bytes) -> Manifest:
 
 
 def refused(problem: str) -> BlixardError:
-    """Why an archive is not taken."""
+    """Return the INVALID_ARGUMENT error that rejects an archive."""
     return invalid("", f"the VM archive {problem}")
 
 

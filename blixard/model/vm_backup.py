@@ -1,4 +1,4 @@
-"""Backups of VMs, as callers see them. The cluster's own state has blixard.state.backup."""
+"""Public types for VM backups. For backups of the cluster state, see `blixard.state.backup`."""
 
 from __future__ import annotations
 
@@ -16,22 +16,24 @@ from blixard.model.validate import SPEC, shown
 
 ID_PATTERN = r"[0-9]{8}-[0-9]{6}-[0-9a-f]{8}"
 IDS_MAX = 1000
-"""In one request."""
+"""Maximum number of backup IDs in one request."""
 ALL_LABELS = "*"
-"""As a key to drop: all labels of the backup."""
+"""As a label key to drop: all labels of the backup."""
 
 
 class VmBackup(Value, frozen=True):
-    """One backup, which needs no other. `name`, `uuid`, `tenant`, `node` and `labels` are the VM's
-    at `created_at_ms`, the moment at which its disks were as they are in it.
+    """A VM backup, which can be restored without any other backup.
 
-    `size_bytes` is the size of these disks, `read_bytes` what was read of them, and `written_bytes`
-    what the store grew by. `incremental`: only what had changed was read. `quiesced`: the guest was
-    off, or had frozen its file systems. `schedule` took it; '' where somebody asked for it.
-    `cluster_id` is that of the cluster which the VM was in.
+    `created_at_ms` is the point in time that the disks reflect. `name`, `uuid`, `tenant`, `node`
+    and `labels` are the VM's values at that time, and `cluster_id` is the ID of its cluster.
 
-    `damage` says why it cannot be restored. It is set only in lists, and only if damage is known.
-    It must stay UNSET in a manifest, because version 0.10.0 refuses unknown fields there.
+    `size_bytes` is the size of the disks, `read_bytes` is how much of them was read, and
+    `written_bytes` is how much the store grew. `incremental` means that only changed blocks were
+    read. `quiesced` means that the guest was stopped or had frozen its file systems. `schedule` is
+    the schedule that took the backup; '' for a manual backup.
+
+    `damage` explains why the backup cannot be restored. It is set only in lists, and only if damage
+    is known. It must stay UNSET in a manifest, because version 0.10.0 rejects unknown fields there.
     """
 
     id: str = ""
@@ -55,9 +57,9 @@ class VmBackup(Value, frozen=True):
 
 
 class VmBackupStore(Value, frozen=True):
-    """A store as one node sees it. Nodes that see the same `id` share the directory.
+    """A backup store as one node sees it. Nodes that see the same `id` share the directory.
 
-    `problem` says why it cannot be written to; '' where it can. `damaged_backups` and
+    `problem` explains why the store is not writable; '' if it is. `damaged_backups` and
     `damaged_packs` count the known damage. `scrubbed_at_ms` is when the last scrub finished, or 0.
     """
 
@@ -72,7 +74,7 @@ class VmBackupStore(Value, frozen=True):
 
 
 def backup_id(at_ms: int, unique: str) -> str:
-    """The id of a backup that was asked for at that time; the same for the same `unique`."""
+    """Return the ID of a backup requested at `at_ms`. Equal arguments give the same ID."""
     when = datetime.fromtimestamp(at_ms // 1000, UTC)
     return f"{when:%Y%m%d-%H%M%S}-{hashlib.sha256(unique.encode()).hexdigest()[:8]}"
 
@@ -80,7 +82,7 @@ def backup_id(at_ms: int, unique: str) -> str:
 def relabelled(
     labels: Mapping[str, str], new: Mapping[str, str], drop: Collection[str]
 ) -> dict[str, str]:
-    """The labels of a restored VM: the backup's without the keys in `drop`, plus `new`."""
+    """Return a restored VM's labels: the backup's without the keys in `drop`, plus `new`."""
     kept = {} if ALL_LABELS in drop else {key: labels[key] for key in labels if key not in drop}
     return {**kept, **new}
 
@@ -98,8 +100,8 @@ def _check_id(value: str, field: str) -> None:
 def _check_ids(value: tuple[str, ...], field: str) -> None:
     if len(value) > IDS_MAX:
         raise invalid(field, f"{len(value)} are too many: at most {IDS_MAX}")
-    for one in value:
-        _check_id(one, field)
+    for given_id in value:
+        _check_id(given_id, field)
 
 
 BACKUP_ID = Rule(_check_id, {"pattern": f"^{ID_PATTERN}$"})

@@ -1,18 +1,18 @@
-"""The commands about backups of VMs. A restore is an ImportVm whose VM is `restoring`."""
+"""Raft commands for VM backups. A restore is an ImportVm whose VM has `restoring` set."""
 
 from __future__ import annotations
 
 from blixard.model.base import Value
 
 BACKUPS_LEVEL = 12
-"""The command level from which VMs are restored, and the audit log tells of their backups."""
+"""Feature level from which VMs can be restored, and the audit log records their backups."""
 
 
 class NoteVmBackups(Value, frozen=True, tag="note_vm_backups"):
-    """Backups were ``taken`` or are to be ``deleted``, or a store was ``initialised``.
+    """Audits that backups were ``taken`` or will be ``deleted``, or a store was ``initialised``.
 
-    It changes no state, and is in the log for the audit's sake. `name` and `tenant` are those of
-    their VM, which may be gone; '' where they are of several.
+    The command changes no state. `name` and `tenant` identify the VM, which may no longer exist;
+    they are '' if the backups belong to several VMs.
     """
 
     action: str
@@ -23,6 +23,6 @@ class NoteVmBackups(Value, frozen=True, tag="note_vm_backups"):
 
 
 class VmRestored(Value, frozen=True, tag="vm_restored"):
-    """The files of a VM that is `restoring` are in their places."""
+    """Reports that the files of a VM that is `restoring` are in place."""
 
     uuid: str

@@ -1,7 +1,7 @@
-"""The VM field table: one row a field of VmSpec, read by validation, diff, CLI and module docs.
+"""Defines the VM field table, which drives validation, diffs, the CLI and the Ansible module docs.
 
-A row says what a value must be, what it is when left out, and when a change of it takes
-effect. A test holds the table against VmSpec, whose order it has, and against the collection's
+Each row describes one field of VmSpec: its constraints, its default, and when a change takes
+effect. A test checks the table against VmSpec, including the order, and against the collection's
 documentation.
 """
 
@@ -28,9 +28,9 @@ STORED_VCPUS_MAX = 512
 class Change(StrEnum):
     """When a change of a field takes effect."""
 
-    LIVE = "live"  # at once
+    LIVE = "live"  # immediately
     REBOOT = "reboot"  # at the guest's next start
-    FIRST_BOOT = "first_boot"  # when cloud-init in the guest next takes a boot for its first
+    FIRST_BOOT = "first_boot"  # when cloud-init in the guest next treats a boot as the first
     NEVER = "never"  # only by deleting the VM and creating it again
 
 
@@ -49,11 +49,12 @@ class FieldType(StrEnum):
 
 
 class Field(Value, frozen=True):
-    """One row. `minimum` and `maximum` bound an integer, or the length of a text in bytes.
+    """One row of the table. `minimum` and `maximum` bound an integer, or a text's size in bytes.
 
-    `change` is for people; what a certain change comes to says :func:`change_of`. `redefines`
-    marks what is part of the domain's definition and yet changes live. `changes_from_level` is
-    the command level from which the field may change: older logs keep their older rule.
+    `change` is for documentation; :func:`change_of` gives the effect of a specific change.
+    `redefines` marks a field that is part of the domain definition but can change live.
+    `changes_from_level` is the feature level from which the field may change; older logs keep their
+    older rule.
     """
 
     name: str
@@ -420,15 +421,15 @@ BY_NAME: dict[str, Field] = {field.name: field for field in FIELDS}
 
 
 def differing(old: VmSpec, new: VmSpec) -> list[Field]:
-    """The fields in which two specs differ, in the order of the table."""
+    """Return the fields in which two specs differ, in table order."""
     return list(compress(FIELDS, map(ne, astuple(old), astuple(new))))
 
 
 def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
-    """When the change of `field` from one spec to the other takes effect.
+    """Return when the change of `field` from `old` to `new` takes effect.
 
-    CPUs and memory change live within the limits that the guest was started with. Without such a
-    limit, or with another one, they wait for a start. A guest gives no CPU back while it runs.
+    vCPUs and memory change live within the maximums that the guest was started with. Without such a
+    maximum, or beyond it, the change needs a restart. vCPUs cannot be removed from a running guest.
     """
     if field.name == "vcpus" and old.vcpus < new.vcpus <= old.max_vcpus and new.max_vcpus:
         return Change.LIVE
@@ -437,12 +438,12 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
     if field.name == "disks" and _access_changes(old, new):
         return Change.REBOOT
     if field.name == "drivers" and not old.drivers:
-        return Change.REBOOT  # there is no drive for it yet
+        return Change.REBOOT  # the guest has no second drive yet
     return field.change
 
 
 def redefines(field: Field, old: VmSpec, new: VmSpec) -> bool:
-    """Whether the change of `field` alters the domain's definition."""
+    """Return whether the change of `field` alters the domain definition."""
     if field.name == "disks" and _defined_disks(old) == _defined_disks(new):
         return False  # only sizes differ
     return field.redefines or change_of(field, old, new) is Change.REBOOT
@@ -453,6 +454,6 @@ def _defined_disks(spec: VmSpec) -> list[tuple[str, bool]]:
 
 
 def _access_changes(old: VmSpec, new: VmSpec) -> bool:
-    """Whether a disk that stays becomes writable or read-only, which no running guest can see."""
+    """Return whether an attached disk's read-only flag changes, which needs a restart."""
     before = {disk.volume: disk.read_only for disk in old.disks}
     return any(before.get(disk.volume, disk.read_only) != disk.read_only for disk in new.disks)

@@ -1,4 +1,4 @@
-"""A VM that starts from its standby copy, and the disks that it leaves on its old host."""
+"""Types for failover ("recovery") to a replica, and for the old disks left on the former node."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from blixard.model.base import Value
 from blixard.model.tenant import named
 
 RECOVERY_LEVEL = 12
-"""The command level from which VMs are recovered, and their old disks are known."""
+"""Feature level that adds failover and the records of old disks."""
 
 
 class RecoveryRecord(Value, frozen=True):
-    """How a VM came from node `source` to the one that got the permit of `epoch`.
+    """A VM's failover from node `source` to the node that got the run permit of `epoch`.
 
-    `copy_at_ms` is when the checkpoint of its copy was taken. Until the copy is the VM's disk, it
-    may turn out to be newer.
+    `copy_at_ms` is the time of the replica's checkpoint. Until the replica is promoted, it may turn
+    out to be newer.
     """
 
     source: str
@@ -27,9 +27,11 @@ class RecoveryRecord(Value, frozen=True):
 
 
 class VmRecovery(Value, frozen=True):
-    """A recovery as callers see it. What the guest wrote after `copy_at_ms` is not in the VM, and
-    neither is what `notes` name. `starts`: its guest is to run at the target. `off_since`: the
-    VM's node confirms that the guest has been off since that copy, and so has written nothing more.
+    """The public view of a failover.
+
+    Data that the guest wrote after `copy_at_ms` is lost, as is anything that `notes` list. `starts`
+    means that the guest is started on the target. `off_since` means that the VM's node confirms
+    that the guest has been stopped since that checkpoint, and so has written nothing more.
     """
 
     name: str = ""
@@ -43,21 +45,23 @@ class VmRecovery(Value, frozen=True):
 
 
 class OldDiskState(StrEnum):
-    """Where an old disk stands."""
+    """The state of an old disk."""
 
-    AWAITED = "awaited"  # its host has not said yet what it still has
+    AWAITED = "awaited"  # its node has not yet reported which files it still has
     KEPT = "kept"
     DELETING = "deleting"
-    REMOVED = "removed"  # its node is no member; it goes on as it was if that joins again
+    REMOVED = "removed"  # its node was removed; the former state returns if the node rejoins
 
 
 class OldDiskRecord(Value, frozen=True):
-    """What a recovered VM had on `node`: its own files, and those of the `volumes` that went with
-    it, each by its UUID and with its name. `vm` is the VM's UUID, `name` what it was called.
+    """The files that a VM left on `node` when it failed over.
 
-    `paths` are those of the disks once the node has set them aside; until then it may have a domain
-    of that VM, and even a guest. `split_brain_at_ms` is when the node reported that this guest was
-    still running; UNSET if it was not, and before INTEGRITY_LEVEL.
+    `vm` is the VM's UUID, and `name` is its name at that time. `volumes` maps the UUID of each
+    volume that failed over with the VM to its name.
+
+    `paths` are the disk files after the node has set them aside. Until then, the node may still
+    have the VM's domain, and even a running guest. `split_brain_at_ms` is when the node reported
+    that this guest was still running; UNSET if it was not, and before INTEGRITY_LEVEL.
     """
 
     id: str
@@ -79,13 +83,13 @@ class OldDiskRecord(Value, frozen=True):
 
     @property
     def awaited(self) -> bool:
-        """Whether its node has yet to set it aside."""
+        """Whether the node has yet to set the disks aside."""
         return not self.paths
 
 
 class OldDisk(Value, frozen=True):
-    """An old disk as callers see it: the root disk and the volumes that VM `name` had on `node`
-    when it was recovered elsewhere, at `at_ms`. `paths` are their files there.
+    """The public view of an old disk: the root disk and volumes that VM `name` left on `node` when
+    it failed over at `at_ms`. `paths` are their files on that node.
 
     `split_brain_at_ms` is when that node found the guest still running after the failover, and
     stopped it; 0 if it did not.
@@ -103,11 +107,11 @@ class OldDisk(Value, frozen=True):
 
 
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
-    """Gives a VM, and the permit to run it, to the `node` that has a copy of it.
+    """Fails a VM over: assigns the VM and its run permit to `node`, which has a replica.
 
-    `host_is_off` is a person's word about the VM's node. Without it, that node has said that the
-    disks are lost, and that no guest runs on them. `forced`: its placement does not count
-    and, from INTEGRITY_LEVEL on, neither does a cordon of `node`.
+    `host_is_off` is an operator's confirmation that the VM's host is fenced. Without it, the VM's
+    node has reported that the disks are lost and that no guest runs on them. `forced` overrides the
+    VM's placement constraints and, from INTEGRITY_LEVEL on, a cordon of `node`.
 
     `stays_off` is True if the guest had shut itself down, so that the VM is not started although
     its desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
@@ -122,7 +126,7 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
 
 
 class FinishRecovery(Value, frozen=True, tag="finish_recovery"):
-    """The node with the permit of `epoch` has made the copy of `copy_at_ms` the VM's disks."""
+    """Reports that the node with the run permit of `epoch` promoted the replica of `copy_at_ms`."""
 
     uuid: str
     epoch: int
@@ -130,7 +134,7 @@ class FinishRecovery(Value, frozen=True, tag="finish_recovery"):
 
 
 class ReportOldDisk(Value, frozen=True, tag="report_old_disk"):
-    """A node has no domain of the VM any more, and keeps its disks at `paths`; or none of them."""
+    """Reports that a node has removed the VM's domain, and keeps its disks, if any, at `paths`."""
 
     id: str
     paths: tuple[str, ...] = ()
@@ -144,6 +148,6 @@ class ReportSplitBrain(Value, frozen=True, tag="report_split_brain"):
 
 
 class DeleteOldDisk(Value, frozen=True, tag="delete_old_disk"):
-    """Orders an old disk's removal."""
+    """Requests the deletion of an old disk."""
 
     id: str

@@ -1,4 +1,4 @@
-"""Volumes: disks that outlive the VMs they are attached to."""
+"""Types for volumes: disks that outlive the VMs they are attached to."""
 
 from __future__ import annotations
 
@@ -14,19 +14,20 @@ SIZE_MIB_MAX = 64 * 1024 * 1024
 
 
 class VolumeState(StrEnum):
-    """Where a volume stands."""
+    """The life-cycle state of a volume."""
 
-    CREATING = "creating"  # recorded; its node makes the file
+    CREATING = "creating"  # recorded; the node is creating the file
     READY = "ready"
-    FAILED = "failed"  # the message says why; what can pass by itself is tried again
+    FAILED = "failed"  # the message gives the reason; transient failures are retried
     DELETING = "deleting"
 
 
 class Volume(Value, frozen=True):
-    """A volume as callers see it.
+    """The public view of a volume.
 
-    `size_mib` is what is asked for, `seen_mib` what its file has; they differ until it has
-    grown. `attached_to` is the name of the VM that has it, or whose guest has not let go of it.
+    `size_mib` is the requested size, and `seen_mib` is the size of the file; they differ until a
+    resize completes. `attached_to` is the VM that has the volume, or whose guest has not released
+    it yet.
     """
 
     name: str = ""
@@ -43,7 +44,7 @@ class Volume(Value, frozen=True):
 
 
 class VolumeReport(Value, frozen=True):
-    """What the owning node last saw of a volume's file. `size_mib` 0: nothing yet."""
+    """The observed state of a volume's file. `size_mib` is 0 until the file has been seen."""
 
     state: VolumeState = VolumeState.CREATING
     size_mib: int = 0
@@ -65,22 +66,22 @@ class VolumeRecord(Value, frozen=True):
 
     @property
     def owner(self) -> str:
-        """The tenant that it belongs to."""
+        """The tenant that owns the volume."""
         return named(self.tenant)
 
     @property
     def state(self) -> VolumeState:
-        """The state callers see."""
+        """The state shown to callers."""
         return VolumeState.DELETING if self.deleting else self.report.state
 
     @property
     def made(self) -> bool:
-        """Whether its file was there once: what is missing since then is lost, not unmade."""
+        """Whether the file has ever existed. If so, a missing file means data loss."""
         return self.report.size_mib > 0
 
     @property
     def settled(self) -> bool:
-        """Whether the node has done, or has failed at, what was asked of it last."""
+        """Whether the node has completed, or failed, the last requested change."""
         if self.deleting or self.report.state is VolumeState.CREATING:
             return False
         return self.report.state is VolumeState.FAILED or self.report.size_mib >= self.size_mib

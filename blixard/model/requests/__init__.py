@@ -1,12 +1,14 @@
-"""Requests and replies of the public methods; the twins of the messages in blixard.v1.
+"""Requests and replies of the public API, which mirror the protobuf messages in blixard.v1.
 
-A module for each thing that they are about; this package has the names of all of them.
+There is one module per subject, and this package re-exports all their names. Start with
+`blixard.model.requests.vm`.
 
-Scalars have defaults because proto3 drops empty ones: validation, not decoding, names a
-missing field. An enum field that may be left out has the type ``E | None``.
+Scalars have defaults because proto3 omits empty values. A missing field is therefore reported by
+validation, not by decoding. An optional enum field has the type ``E | None``.
 
-`tenant` says whose something new is to be, or whose things to list. Empty, it is the caller's own
-tenant, or the default one; a list then has all that the caller may see.
+`tenant` is the owner of a new resource, or the tenant whose resources to list. If it is empty, a
+new resource belongs to the caller's own tenant or the default tenant, and a list contains
+everything that the caller may see.
 """
 
 from blixard.model.requests.audit import *

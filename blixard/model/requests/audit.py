@@ -7,14 +7,14 @@ from blixard.model.base import Value
 
 
 class ListAuditEventsRequest(Value, frozen=True):
-    """Filters; empty ones match all.
+    """Filters for audit records. An empty filter matches all records.
 
-    `since_ms` and `until_ms` are Unix time in milliseconds. `vm` is a name that a VM has or had.
-    `principal` is ``token:ci (operator)``, ``token:ci`` or ``ci``; `method` is ``Service/Method``
-    or ``Method``; `result` is ``ok``, ``refused`` or the code of a refusal.
+    `since_ms` and `until_ms` are Unix time in milliseconds. `vm` is a current or former VM name.
+    `principal` is ``token:ci (operator)``, ``token:ci`` or ``ci``. `method` is ``Service/Method``
+    or ``Method``. `result` is ``ok``, ``refused`` or an error code.
 
-    With `from_index` only changes are listed, from that entry of the log on and in its order.
-    Older records are not read, so this is the way to ask again and again for what is new.
+    With `from_index`, only changes are listed, in log order from that Raft index on. Older records
+    are not read, so use it to poll for new records.
     """
 
     since_ms: int = 0
@@ -38,7 +38,7 @@ class VerifyAuditRequest(Value, frozen=True):
 
 
 class VerifyAuditReply(Value, frozen=True):
-    """`whole`: no chain has a problem."""
+    """`whole` is true if all chains are intact."""
 
     whole: bool = False
     chains: tuple[AuditChain, ...] = ()

@@ -31,7 +31,7 @@ class HealthCheckRequest(Value, frozen=True):
 
 
 class HealthCheckReply(Value, frozen=True):
-    """`now_ms` is the clock of the node's host, in ms of Unix time."""
+    """`now_ms` is the node's clock, as Unix time in milliseconds."""
 
     healthy: bool = False
     message: str = ""
@@ -47,12 +47,12 @@ class ListNodesReply(Value, frozen=True):
 
 
 class JoinClusterRequest(Value, frozen=True):
-    """A host asks to become a member; an enrolment token is its credential.
+    """A host's request to join the cluster, authenticated by an enrolment token.
 
-    `certificate_request` is a PKCS #10 request (PEM) whose common name is `name`. `address` is
-    where other members are to reach it, HOST:PORT; `level` the newest feature level that it knows,
-    `now_ms` its clock (Unix time). `shows` is the SHA-256 (hex) of the certificate that answers at
-    `address` now, for the members to look whether they reach it; empty where none does.
+    `certificate_request` is a PKCS #10 request (PEM) whose common name is `name`. `address` is the
+    HOST:PORT at which other members reach the host. `level` is the newest feature level that it
+    supports, and `now_ms` is its clock (Unix time). `shows` is the SHA-256 (hex) of the certificate
+    currently served at `address`, which members use to check connectivity; empty if there is none.
     """
 
     name: str = ""
@@ -65,7 +65,7 @@ class JoinClusterRequest(Value, frozen=True):
 
 
 class MemberAddress(Value, frozen=True):
-    """Where a member is, HOST:PORT. `id` is its number in the log."""
+    """A member's address (HOST:PORT) and Raft `id`."""
 
     id: int = 0
     name: str = ""
@@ -73,9 +73,10 @@ class MemberAddress(Value, frozen=True):
 
 
 class JoinClusterReply(Value, frozen=True):
-    """What makes a host a member, or an `agent`. `id` is its number; `members` hold the log.
+    """The identity and credentials of a new member or `agent`.
 
-    `secrets` can be read with the key of the certificate request alone.
+    `id` is its Raft ID. `members` are the nodes that store the log. `secrets` can be decrypted only
+    with the key of the certificate request.
     """
 
     cluster_id: str = ""
@@ -89,27 +90,27 @@ class JoinClusterReply(Value, frozen=True):
 
 
 class RenewCertificateRequest(Value, frozen=True):
-    """A member asks for its next certificate (PKCS #10, PEM)."""
+    """A member's request for its next certificate (PKCS #10, PEM)."""
 
     certificate_request: str = ""
 
 
 class RenewCertificateReply(Value, frozen=True):
-    """`secrets` as in JoinClusterReply: a learner that has become a voter gets what voters have."""
+    """`secrets` is as in JoinClusterReply. A promoted learner receives the voters' secrets."""
 
     certificate: str = ""
     secrets: bytes = b""
 
 
 class EnterClusterRequest(Value, frozen=True):
-    """`addresses` are HOST:PORT of members' API listeners, tried in turn."""
+    """`addresses` are the API listeners (HOST:PORT) of members, which are tried in order."""
 
     addresses: tuple[str, ...] = ()
     enrolment_token: str = ""
 
 
 class EnterClusterReply(Value, frozen=True):
-    """The node starts anew, as this member."""
+    """The member identity with which the node restarts."""
 
     cluster_id: str = ""
     name: str = ""
@@ -117,8 +118,9 @@ class EnterClusterReply(Value, frozen=True):
 
 
 class LeaveClusterRequest(Value, frozen=True):
-    """`removed` says that the others have removed this node, which may not have heard of it;
-    `data_lost` gives up the VMs, volumes and images that it has.
+    """`removed` confirms that the cluster has removed this node, which may be unaware of it.
+
+    `data_lost` accepts the loss of the node's VMs, volumes and images.
     """
 
     removed: bool = False
@@ -126,4 +128,4 @@ class LeaveClusterRequest(Value, frozen=True):
 
 
 class LeaveClusterReply(Value, frozen=True):
-    """The node starts anew, with a cluster of its own."""
+    """Confirms that the node restarts as a new single-node cluster."""

@@ -1,4 +1,4 @@
-"""Requests and replies of what goes on with a guest: console, display, programs and files."""
+"""Requests and replies for guest access: console, display, command execution and file copy."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from blixard.model.base import Value
 
 
 class ReadVmConsoleRequest(Value, frozen=True):
-    """`tail_bytes` 0 means the whole log; `follow` keeps the stream open.
+    """`tail_bytes` 0 reads the complete log. `follow` keeps the stream open.
 
-    `from_byte` in its place: where to begin in the newest file of the log, whose first byte is 1.
+    `from_byte` replaces `tail_bytes`: it is the 1-based start position in the newest log file.
     """
 
     name: str = ""
@@ -18,8 +18,10 @@ class ReadVmConsoleRequest(Value, frozen=True):
 
 
 class ConsoleChunk(Value, frozen=True):
-    """`moved_to`: the VM is on that node now, and what comes is from there. An item that says so
-    has no data. `next_byte` is the `from_byte` with which a call would go on there.
+    """Console output, or a notice that the VM has migrated.
+
+    A notice has no data, and `moved_to` is the node that provides the output from then on.
+    `next_byte` is the `from_byte` with which a call would continue there.
     """
 
     data: bytes = b""
@@ -28,9 +30,10 @@ class ConsoleChunk(Value, frozen=True):
 
 
 class ConsoleInput(Value, frozen=True):
-    """The first of a call names the VM; `force` takes it over. The others carry `data` alone.
+    """Console input. The first message names the VM; later messages carry only `data`.
 
-    `from_byte`: show first what was printed since then; as of ReadVmConsoleRequest.
+    `force` takes over an existing session. `from_byte` first replays the output from that position,
+    as in ReadVmConsoleRequest.
     """
 
     name: str = ""
@@ -40,7 +43,7 @@ class ConsoleInput(Value, frozen=True):
 
 
 class DisplayInput(Value, frozen=True):
-    """The first of a call names the VM; the others carry `data` alone, in RFB."""
+    """Display input. The first message names the VM; later messages carry only RFB `data`."""
 
     name: str = ""
     data: bytes = b""
@@ -51,9 +54,9 @@ class DisplayChunk(Value, frozen=True):
 
 
 class ExecInVmRequest(Value, frozen=True):
-    """`command` is a program and its arguments; no shell reads them. `timeout_seconds` 0: 60.
+    """`command` is a program and its arguments, run without a shell. `timeout_seconds` 0 means 60.
 
-    `environment` is added to PATH and HOME, which it may replace.
+    `environment` is added to PATH and HOME, and may override them.
     """
 
     name: str = ""
@@ -64,10 +67,10 @@ class ExecInVmRequest(Value, frozen=True):
 
 
 class ExecInVmReply(Value, frozen=True):
-    """What was printed since the item before. The last item has `exited`, and how.
+    """The output since the previous item. The last item has `exited` and the exit status.
 
-    `signal` is the number of the signal that ended the program, or 0. `truncated`: it was killed
-    because it printed more than is taken.
+    `signal` is the signal that ended the program, or 0. `truncated` means that the program was
+    killed because it exceeded the output limit.
     """
 
     stdout: bytes = b""
@@ -79,9 +82,9 @@ class ExecInVmReply(Value, frozen=True):
 
 
 class CopyToVmRequest(Value, frozen=True):
-    """`mode` 0 means 0644. `size_bytes` and `sha256`, where given, bind what arrives.
+    """`mode` 0 means 0644. The data must match `size_bytes` and `sha256`, if they are given.
 
-    With `directory` in place of `path`, what arrives is a tar archive, and is unpacked there.
+    With `directory` instead of `path`, the data is a tar archive that is unpacked there.
     """
 
     name: str = ""
@@ -93,7 +96,7 @@ class CopyToVmRequest(Value, frozen=True):
 
 
 class CopyToVmReply(Value, frozen=True):
-    """`verified`: the guest computed the same `sha256` from its file."""
+    """`verified` means that the guest computed the same `sha256` from its file."""
 
     size_bytes: int = 0
     mode: int = 0
@@ -102,7 +105,7 @@ class CopyToVmReply(Value, frozen=True):
 
 
 class CopyFromVmRequest(Value, frozen=True):
-    """With `directory` in place of `path`, the file that comes is a tar archive of that."""
+    """With `directory` instead of `path`, the reply is a tar archive of that directory."""
 
     name: str = ""
     path: str = ""
@@ -110,9 +113,9 @@ class CopyFromVmRequest(Value, frozen=True):
 
 
 class CopyFromVmReply(Value, frozen=True):
-    """First the size and the mode, then bytes in order, then (`done`) the hash.
+    """One item of the stream: first the size and mode, then the data, then `done` and the hash.
 
-    `verified`: the guest computed the same `sha256` from its file.
+    `verified` means that the guest computed the same `sha256` from its file.
     """
 
     size_bytes: int = 0

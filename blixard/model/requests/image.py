@@ -7,10 +7,10 @@ from blixard.model.image import Image, ImageFormat, ImportPhase, Placing
 
 
 class ShareVmImageRequest(Value, frozen=True):
-    """`path` lies on the node; `format` None means detect.
+    """Imports the file at `path` on the node. If `format` is None, the format is detected.
 
-    `sha256` and `checksum` are the source's, as it is published; empty means not checked.
-    `checksum` may be a SHA-512, and both may be lines of a list such as SHA256SUMS.
+    `sha256` and `checksum` apply to the source file as published; empty means no check. `checksum`
+    may be a SHA-512, and both may be lines of a list such as SHA256SUMS.
     """
 
     name: str = ""
@@ -24,10 +24,11 @@ class ShareVmImageRequest(Value, frozen=True):
 
 
 class FetchVmImageRequest(Value, frozen=True):
-    """`url` is http, https or sftp; an http one needs a checksum. Else as ShareVmImageRequest.
+    """Imports an image from an http, https or sftp `url`. An http URL requires a checksum.
 
-    `checksum` may also be the https address of a list. `username`, `password` and `headers` go to
-    the URL's own server, and are kept nowhere.
+    `checksum` may also be the https URL of a checksum list. `username`, `password` and `headers`
+    are sent only to the URL's own server, and are not stored. The other fields are as in
+    ShareVmImageRequest.
     """
 
     name: str = ""
@@ -44,10 +45,10 @@ class FetchVmImageRequest(Value, frozen=True):
 
 
 class ImportProgress(Value, frozen=True):
-    """The last item has phase DONE, the image, and what else ImageReply says.
+    """Import progress. The last item has phase DONE and the fields of ImageReply.
 
-    `step` says what the bytes of phase COPYING count, where that is not their arrival: resuming,
-    unpacking, converting or hashing.
+    In phase COPYING, `step` names what the byte counts measure if it is not received data:
+    resuming, unpacking, converting or hashing.
     """
 
     phase: ImportPhase = ImportPhase.COPYING
@@ -63,8 +64,8 @@ class ImportProgress(Value, frozen=True):
 class UploadVmImageRequest(Value, frozen=True):
     """`size_bytes` 0 means unknown; otherwise the file must have exactly that length.
 
-    What arrives of a `resumable` one is kept if it is interrupted. GetVmImageUpload then gives the
-    `offset_bytes` at which a later body begins, and the `offset_sha256` of what is before them.
+    If a `resumable` upload is interrupted, the node keeps the received data. GetVmImageUpload then
+    returns the `offset_bytes` at which to resume, and the `offset_sha256` of the preceding data.
     """
 
     name: str = ""
@@ -86,8 +87,8 @@ class GetVmImageUploadRequest(Value, frozen=True):
 
 
 class GetVmImageUploadReply(Value, frozen=True):
-    """The caller's own upload on this node: what an interrupted one has left, and the `step` of one
-    whose bytes are all here.
+    """The state of the caller's upload on this node: the data kept from an interrupted upload, or
+    the processing `step` of a fully received upload.
     """
 
     kept_bytes: int = 0
@@ -98,9 +99,9 @@ class GetVmImageUploadReply(Value, frozen=True):
 
 
 class ApplyVmImageRequest(Value, frozen=True):
-    """`metadata`, where given, replace the recorded ones; empty ones leave them as they are.
+    """Non-empty `metadata` replaces the stored metadata; empty `metadata` leaves it unchanged.
 
-    `placing_mask` names the fields of `placing` that count.
+    `placing_mask` names the fields of `placing` to apply.
     """
 
     name: str = ""
@@ -127,7 +128,7 @@ class ApplyVmImageReply(Value, frozen=True):
 
 
 class GetVmImageRequest(Value, frozen=True):
-    """An empty version means the newest; a given sha256 must agree."""
+    """An empty `version` selects the newest version. If `sha256` is given, it must match."""
 
     name: str = ""
     version: str = ""
@@ -152,7 +153,7 @@ class DeleteVmImageRequest(Value, frozen=True):
 
 
 class ImageReply(Value, frozen=True):
-    """`same_as`: the image, as ``NAME:VERSION``, whose content a new one has too."""
+    """`same_as` is an existing image (``NAME:VERSION``) with the same content as the new image."""
 
     image: Image | None = None
     changed: bool = False
@@ -166,7 +167,7 @@ class VerifyVmImageRequest(Value, frozen=True):
 
 
 class VerifyProgress(Value, frozen=True):
-    """The last item is `done`; its `problem` says what is wrong with the image, or is empty."""
+    """The last item is `done`. Its `problem` describes the damage; empty if the image is intact."""
 
     done_bytes: int = 0
     total_bytes: int = 0

@@ -1,7 +1,7 @@
-"""Requests and replies about copies of images: where they are to be, where they are, on their way.
+"""Requests and replies for image replicas: placement, listing and transfers.
 
-`on` and `node` say on which nodes: `on` by a node's name, by a label as ``KEY=VALUE``, or ``*`` for
-all; `node` by one name, and empty for the node that is asked.
+`on` selects nodes by name, by a label as ``KEY=VALUE``, or with ``*`` for all. `node` is one node's
+name; empty means the node that receives the request.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from blixard.model.transfer import Carrier, Priority, TransferPhase
 
 
 class PrefetchVmImageRequest(Value, frozen=True):
-    """`cancel` takes back what was ordered; copies that are there already stay."""
+    """`cancel` withdraws the prefetch request. Existing replicas are kept."""
 
     name: str = ""
     version: str = ""
@@ -21,7 +21,7 @@ class PrefetchVmImageRequest(Value, frozen=True):
 
 
 class PinVmImageRequest(Value, frozen=True):
-    """`unpin` lets go of pins; with an empty `on`, of all."""
+    """`unpin` removes the pins in `on`, or all pins if `on` is empty."""
 
     name: str = ""
     version: str = ""
@@ -30,7 +30,7 @@ class PinVmImageRequest(Value, frozen=True):
 
 
 class ReplicateVmImageRequest(Value, frozen=True):
-    """`replicas` copies at least; 0: as many as the cluster's rules say."""
+    """`replicas` is the minimum number of replicas; 0 uses the cluster's image rules."""
 
     name: str = ""
     version: str = ""
@@ -44,15 +44,17 @@ class DropVmImageCopyRequest(Value, frozen=True):
 
 
 class ListVmImageCopiesRequest(Value, frozen=True):
-    """`sha256` asks for one content alone."""
+    """`sha256` restricts the list to one image content."""
 
     node: str = ""
     sha256: str = ""
 
 
 class ImageCopy(Value, frozen=True):
-    """A copy on a node's disk. `images` are the names of the content, as ``NAME:VERSION``;
-    `reason` says why it is there, and is empty where it may go when room is needed.
+    """An image replica on a node.
+
+    `images` are the ``NAME:VERSION`` names of its content. `reason` explains why the node keeps the
+    replica; empty if the replica may be evicted when space is needed.
     """
 
     sha256: str = ""
@@ -64,7 +66,7 @@ class ImageCopy(Value, frozen=True):
 
 
 class ListVmImageCopiesReply(Value, frozen=True):
-    """`free_bytes` are those that images may still take."""
+    """`free_bytes` is the space that is still available for images."""
 
     node: str = ""
     used_bytes: int = 0
@@ -73,7 +75,7 @@ class ListVmImageCopiesReply(Value, frozen=True):
 
 
 class ImageSource(Value, frozen=True):
-    """What one node has given to a transfer; `problem` says why nothing more is taken from it."""
+    """One source node's contribution to a transfer. `problem` explains why it is no longer used."""
 
     node: str = ""
     carrier: Carrier = Carrier.LANE
@@ -83,11 +85,11 @@ class ImageSource(Value, frozen=True):
 
 
 class ImageTransfer(Value, frozen=True):
-    """An image on its way to a node, or due there. `reason` says why, for people.
+    """An active or pending transfer of an image to a node. `reason` is a human-readable cause.
 
-    `done_bytes` of `total_bytes` are there; `reused_bytes` of them were on the node already, within
-    other images; `wire_bytes` came over the network. `eta_seconds` 0: not known. It waits for room
-    while the node lacks `lacking_bytes`.
+    `done_bytes` of `total_bytes` are present. Of these, `reused_bytes` came from other images on
+    the node. `wire_bytes` came over the network. `eta_seconds` is 0 if unknown. While the node is
+    short of `lacking_bytes` of disk space, the transfer waits.
     """
 
     image: str = ""
@@ -109,7 +111,7 @@ class ImageTransfer(Value, frozen=True):
 
 
 class ListImageTransfersRequest(Value, frozen=True):
-    """Those of one image, of one node, or all."""
+    """Lists the transfers of one image, the transfers to one node, or all transfers."""
 
     name: str = ""
     version: str = ""
@@ -117,10 +119,10 @@ class ListImageTransfersRequest(Value, frozen=True):
 
 
 class WatchImageTransfersRequest(Value, frozen=True):
-    """As ListImageTransfersRequest. The stream goes on until its caller leaves.
+    """Filters as in ListImageTransfersRequest. By default, streams until the caller disconnects.
 
-    `until_done`: it ends when nothing is due any more, or a transfer fails. `timeout_seconds`: it
-    ends then in any case; 0: it does not. What is left in the last item has not come.
+    With `until_done`, the stream ends when no transfer is pending or a transfer fails. It always
+    ends after `timeout_seconds`, unless that is 0. Transfers in the last item did not complete.
     """
 
     name: str = ""
@@ -131,7 +133,7 @@ class WatchImageTransfersRequest(Value, frozen=True):
 
 
 class ImageTransfersReply(Value, frozen=True):
-    """`silent` are the nodes that did not answer: theirs are missing."""
+    """`silent` lists the nodes that did not respond, whose transfers are therefore missing."""
 
     transfers: tuple[ImageTransfer, ...] = ()
     silent: tuple[str, ...] = ()
@@ -144,7 +146,7 @@ class CancelImageTransferRequest(Value, frozen=True):
 
 
 class CancelImageTransferReply(Value, frozen=True):
-    """`changed`: there was one."""
+    """`changed` is true if there was a transfer to cancel."""
 
     changed: bool = False
 
@@ -154,7 +156,7 @@ class GetImageRulesRequest(Value, frozen=True):
 
 
 class SetImageRulesRequest(Value, frozen=True):
-    """`update_mask` names the rules to take."""
+    """`update_mask` names the rules to change."""
 
     rules: ImageRules = ImageRules()
     update_mask: tuple[str, ...] = ()

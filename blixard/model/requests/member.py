@@ -19,7 +19,7 @@ class ListMembersRequest(Value, frozen=True):
 
 
 class ListMembersReply(Value, frozen=True):
-    """As the node that answers sees it; `leader` is empty while it knows of none."""
+    """The responding node's view of the members. `leader` is empty if it knows no leader."""
 
     members: tuple[Member, ...] = ()
     leader: str = ""
@@ -32,7 +32,7 @@ class SetMemberRoleRequest(Value, frozen=True):
 
 
 class RemoveMemberRequest(Value, frozen=True):
-    """`data_lost` gives up the VMs, volumes and images that only this member has."""
+    """`data_lost` accepts the loss of the VMs, volumes and images that only this member has."""
 
     name: str = ""
     data_lost: bool = False
@@ -43,17 +43,17 @@ class TransferLeadershipRequest(Value, frozen=True):
 
 
 class MemberReply(Value, frozen=True):
-    """The member as it is now; without one when it was removed."""
+    """The member after the change; None if it was removed."""
 
     member: Member | None = None
     warnings: tuple[str, ...] = ()
 
 
 class CreateEnrolmentRequest(Value, frozen=True):
-    """The caller draws `id` and the secret and sends the secret's SHA-256 (hex) alone.
+    """The caller generates `id` and the secret, and sends only the secret's SHA-256 (hex).
 
-    Left out, `uses` is 1, `ttl_seconds` an hour, and `role` that of a voter for one use, or of an
-    agent where there are voters enough, else that of an agent.
+    `uses` defaults to 1, and `ttl_seconds` to one hour. For a single-use token, `role` defaults to
+    voter, or to agent if the cluster has enough voters. For other tokens it defaults to agent.
     """
 
     id: str = ""
@@ -84,13 +84,13 @@ class BackupStateRequest(Value, frozen=True):
 
 
 class BackupPart(Value, frozen=True):
-    """A piece of the backup; the pieces one after another are the file."""
+    """One part of the state backup. Concatenated in order, the parts form the backup file."""
 
     data: bytes = b""
 
 
 class GetMemberCertificateRequest(Value, frozen=True):
-    """`name` is a member's; empty: of the node that is asked."""
+    """`name` is a member's name; empty means the node that receives the request."""
 
     name: str = ""
 
@@ -102,10 +102,11 @@ class RenewMemberCertificateRequest(Value, frozen=True):
 
 
 class MemberCertificateReply(Value, frozen=True):
-    """What a member shows. `renews_at_ms` 0: not by itself any more, because the CA's life ends.
+    """A member's certificate.
 
-    `has_ca_key` says whether the member can issue certificates, as voters can. `peer_id` is the
-    Ed25519 public key, in hex, that the certificate is bound to; empty where it has none yet.
+    `renews_at_ms` is 0 if it is no longer renewed automatically because the CA expires.
+    `has_ca_key` is whether the member can issue certificates, as voters can. `peer_id` is the
+    Ed25519 public key (hex) that the certificate is bound to; empty if there is none yet.
     """
 
     name: str = ""
@@ -124,7 +125,7 @@ class GetTransportStatusRequest(Value, frozen=True):
 
 
 class TransportStatusReply(Value, frozen=True):
-    """How a member calls the others: by which settings, over what, and with what success."""
+    """A member's transport settings, link states and call statistics."""
 
     name: str = ""
     mode: TransportMode = TransportMode.GRPC
@@ -136,13 +137,13 @@ class TransportStatusReply(Value, frozen=True):
 
 
 class LocateMemberRequest(Value, frozen=True):
-    """`address` is where the other members reach that one now, ``HOST:PORT``."""
+    """`address` is the ``HOST:PORT`` at which other members now reach the named member."""
 
     name: str = ""
     address: str = ""
 
 
 class LocateMemberReply(Value, frozen=True):
-    """`error` says why the member does not answer there yet; empty where it does."""
+    """`error` explains why the member is not reachable there yet; empty if it is reachable."""
 
     error: str = ""

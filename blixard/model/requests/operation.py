@@ -1,4 +1,4 @@
-"""Requests and replies of OperationService, and of what begins operations."""
+"""Requests and replies of OperationService, and of the calls that start a migration."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from blixard.model.operation import Operation
 
 
 class MigrateVmRequest(Value, frozen=True):
-    """`target_node_id` is a node's name; empty: where it fits best.
+    """`target_node_id` is a node name; if it is empty, the scheduler chooses the target.
 
-    Without `live_migration` and `offline` a guest that runs moves live, and a VM that is off as it
-    is. `force` overrides what is only inadvisable. `mib_per_second` 0: what the settings allow.
+    Without `live_migration` or `offline`, a running VM migrates live and a stopped VM migrates
+    offline. `force` overrides advisory checks. `mib_per_second` 0 uses the configured limit.
     """
 
     vm_name: str = ""
@@ -23,13 +23,13 @@ class MigrateVmRequest(Value, frozen=True):
 
 
 class MigrateVmReply(Value, frozen=True):
-    """The operation that began; of a dry run one without an id."""
+    """The operation that was started. In a dry run it has no ID."""
 
     operation: Operation | None = None
 
 
 class ListOperationsRequest(Value, frozen=True):
-    """Filters: all given ones must match. `running`: without those that are over."""
+    """All given filters must match. `running` excludes finished operations."""
 
     vm_name: str = ""
     node: str = ""
@@ -45,7 +45,7 @@ class ListOperationsReply(Value, frozen=True):
 
 
 class GetOperationRequest(Value, frozen=True):
-    """`wait_seconds`: how long to wait until it is over."""
+    """`wait_seconds` is how long to wait for the operation to end."""
 
     id: str = ""
     wait_seconds: float = 0.0
@@ -60,7 +60,7 @@ class CancelOperationRequest(Value, frozen=True):
 
 
 class ResolveOperationRequest(Value, frozen=True):
-    """`host_is_off`: a person knows that the source's host is."""
+    """`host_is_off` is the operator's confirmation that the source host is powered off."""
 
     id: str = ""
     host_is_off: bool = False
@@ -75,7 +75,7 @@ class AdmitMigrationRequest(Value, frozen=True):
 
 
 class AdmitMigrationReply(Value, frozen=True):
-    """What the daemons of source and target agree on."""
+    """The connection offer that the target's daemon makes to the source's daemon."""
 
     offer: bytes = b""
 
@@ -85,9 +85,9 @@ class MeasureVmRequest(Value, frozen=True):
 
 
 class MeasureVmReply(Value, frozen=True):
-    """`disk_bytes` are taken up by its files and volumes, without the image below its disk.
+    """`disk_bytes` is the space used by the VM's files and volumes, excluding its base image.
 
-    `why_not_live` says why its guest cannot move while it runs; '' where it can, or is off.
+    `why_not_live` explains why the VM cannot migrate live; '' if it can, or if it is stopped.
     """
 
     disk_bytes: int = 0

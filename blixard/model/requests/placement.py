@@ -1,4 +1,4 @@
-"""Requests and replies about how full nodes may be, and about nodes that are emptied."""
+"""Requests and replies for placement rules, cordon, drain and rebalance."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class PlacementRulesReply(Value, frozen=True):
 
 
 class CordonNodeRequest(Value, frozen=True):
-    """`reason` is for people."""
+    """`reason` is free text for operators."""
 
     name: str = ""
     reason: str = ""
@@ -45,10 +45,10 @@ class NodeReply(Value, frozen=True):
 
 
 class DrainNodeRequest(Value, frozen=True):
-    """`unmovable` says what to do where a VM cannot move; None: nothing begins.
+    """`unmovable` is what to do with a VM that cannot migrate; None rejects the drain.
 
-    `at_once` 0: as many as the nodes' settings allow. `deadline_seconds` 0: there is none. `force`
-    overrides what is only inadvisable. `all_vms`: those that are off go too.
+    `at_once` 0 uses the concurrency that the nodes' settings allow. `deadline_seconds` 0 means no
+    deadline. `force` overrides advisory checks. `all_vms` also migrates stopped VMs.
     """
 
     name: str = ""
@@ -62,16 +62,14 @@ class DrainNodeRequest(Value, frozen=True):
 
 
 class Returning(StrEnum):
-    """Which VMs come back to a node."""
+    """Which VMs migrate back to a node."""
 
-    PINNED = "pinned"  # those that were put on it by name
-    ALL = "all"  # and those that its last drain moved away
+    PINNED = "pinned"  # the VMs whose home is this node
+    ALL = "all"  # also the VMs that its last drain migrated away
 
 
 class ReturnVmsRequest(Value, frozen=True):
-    """`which` None: those that were put on the node by name. `uncordon` has it take VMs again with
-    that.
-    """
+    """`which` None selects the VMs whose home is the node. `uncordon` also uncordons the node."""
 
     name: str = ""
     which: Returning | None = None
@@ -82,7 +80,7 @@ class ReturnVmsRequest(Value, frozen=True):
 
 
 class BalanceClusterRequest(Value, frozen=True):
-    """`moves` at most; 0: as many as help."""
+    """`moves` is the maximum number of migrations; 0 allows as many as improve the balance."""
 
     moves: int = 0
     at_once: int = 0
@@ -91,9 +89,9 @@ class BalanceClusterRequest(Value, frozen=True):
 
 
 class PlanReply(Value, frozen=True):
-    """The operation that began, or was under way already: then `changed` is False.
+    """The operation that was started or, if `changed` is false, was already in progress.
 
-    Of a dry run it has no id; None where there is nothing to do.
+    In a dry run the operation has no ID. It is None if there is nothing to do.
     """
 
     operation: Operation | None = None

@@ -1,4 +1,4 @@
-"""Requests and replies about the machine and the CPU that guests see."""
+"""Requests and replies for the cluster's CPU baseline ("platform")."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from blixard.model.platform import Platform
 
 
 class PlatformUse(Value, frozen=True):
-    """How many VMs have a platform; number 0 stands for the CPU of their host."""
+    """The number of VMs that use a CPU baseline. `number` 0 stands for the host's CPU."""
 
     number: int = 0
     machine: str = ""
@@ -15,10 +15,9 @@ class PlatformUse(Value, frozen=True):
 
 
 class PlatformMember(Value, frozen=True):
-    """What a node can give its guests: the named CPU that is nearest to its own, and its newest
-    machine type.
+    """A node's closest named CPU model and its newest machine type.
 
-    `lacks` says what it lacks for the cluster's platform; empty where it can give that.
+    `lacks` describes what the node lacks for the cluster's baseline; empty if it supports it.
     """
 
     node: str = ""
@@ -40,10 +39,11 @@ class RaisePlatformRequest(Value, frozen=True):
 
 
 class PlatformReply(Value, frozen=True):
-    """`current` is what new VMs get; None before the first VM. `newest` is what all members can
-    give, where that is another one; `why_none` says why there is nothing to raise it to.
+    """`current` is the baseline for new VMs; None before the first VM is created.
 
-    `used` has a row for each platform that VMs have. `changed`: it was raised, or would be.
+    `newest` is the best baseline that all nodes support, if it differs from `current`. `why_none`
+    explains why the baseline cannot be raised. `used` has one row per baseline in use. `changed`
+    means that the baseline was raised, or would be in a dry run.
     """
 
     changed: bool = False

@@ -8,10 +8,10 @@ from blixard.model.vm_backup import VmBackup
 
 
 class SetBackupScheduleRequest(Value, frozen=True):
-    """`update_mask` names what counts of `spec`, and the rest stays; without one, all counts.
+    """`update_mask` names the fields of `spec` to apply; if it is empty, all fields apply.
 
-    A new schedule has the VMs of `tenant`; without one, those of the caller's own or, where that
-    acts for all, of every tenant.
+    A new schedule covers the VMs of `tenant`. Without `tenant`, it covers the caller's own tenant,
+    or every tenant if the caller acts for all.
     """
 
     spec: BackupScheduleSpec = BackupScheduleSpec()
@@ -29,7 +29,7 @@ class DeleteBackupScheduleRequest(Value, frozen=True):
 
 
 class BackupScheduleReply(Value, frozen=True):
-    """`schedule` is None where it is gone."""
+    """`schedule` is None after a deletion."""
 
     changed: bool = False
     schedule: BackupSchedule | None = None
@@ -48,7 +48,7 @@ class ListBackupSchedulesReply(Value, frozen=True):
 
 
 class PruneBackupScheduleRequest(Value, frozen=True):
-    """`node` opens the store; empty: the one that is asked."""
+    """`node` opens the store; empty means the node that receives the request."""
 
     name: str = ""
     node: str = ""
@@ -56,14 +56,14 @@ class PruneBackupScheduleRequest(Value, frozen=True):
 
 
 class RetainedBackup(Value, frozen=True):
-    """A backup, and the rules that keep it; none where it goes."""
+    """A backup and the retention rules that keep it. If `kept_by` is empty, it is deleted."""
 
     backup: VmBackup = VmBackup()
     kept_by: tuple[str, ...] = ()
 
 
 class PruneBackupScheduleReply(Value, frozen=True):
-    """`backups` are the schedule's as they were, VM by VM, the oldest first."""
+    """`backups` are the schedule's backups before pruning, grouped by VM, oldest first."""
 
     backups: tuple[RetainedBackup, ...] = ()
     freed_bytes: int = 0

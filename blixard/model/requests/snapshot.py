@@ -1,4 +1,4 @@
-"""Requests and replies of a VM's snapshots."""
+"""Requests and replies for VM snapshots."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from blixard.model.vm import Power, Vm, VmSnapshot
 
 
 class CreateVmSnapshotRequest(Value, frozen=True):
-    """`dry_run` says what the call would be answered, and changes nothing."""
+    """`dry_run` returns the reply that the call would get, and changes nothing."""
 
     name: str = ""
     snapshot: str = ""
@@ -48,7 +48,7 @@ class WaitVmSnapshotRequest(Value, frozen=True):
 
 
 class VmSnapshotReply(Value, frozen=True):
-    """`snapshot` is None where it is gone."""
+    """`snapshot` is None if the snapshot no longer exists."""
 
     changed: bool = False
     snapshot: VmSnapshot | None = None

@@ -7,12 +7,12 @@ from blixard.model.cluster import Role, Token
 
 
 class CreateTokenRequest(Value, frozen=True):
-    """The caller draws `id` and the secret and sends the secret's SHA-256 (hex) alone.
+    """The caller generates `id` and the secret, and sends only the secret's SHA-256 (hex).
 
     `ttl_seconds` 0 means that the token does not expire. With a `certificate_request` (PKCS #10,
-    PEM) the secret is its key, and the hash that of the public key (DER): the reply has a
-    certificate. `delegated`, for a token with tenants: its role counts for their tokens and their
-    part of the audit log too.
+    PEM), the secret is the private key, the hash is that of the public key (DER), and the reply
+    contains a certificate. `delegated`, for a token with `tenants`, extends its role to those
+    tenants' tokens and audit records.
     """
 
     id: str = ""
@@ -38,7 +38,7 @@ class RevokeTokenRequest(Value, frozen=True):
 
 
 class TokenReply(Value, frozen=True):
-    """`certificate` (PEM) is there where one was asked for."""
+    """`certificate` (PEM) is set if the request contained a certificate request."""
 
     token: Token | None = None
     certificate: str = ""

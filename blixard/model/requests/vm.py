@@ -1,4 +1,4 @@
-"""Requests and replies of a VM's life: create, change, start, stop, delete, list, wait."""
+"""Requests and replies for the VM life cycle: create, update, start, stop, delete, list, wait."""
 
 from __future__ import annotations
 
@@ -9,9 +9,12 @@ from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 
 
 class CreateVmRequest(Value, frozen=True):
-    """`on_node` is where the VM has to be, whether its image is there or not, and its home: it
-    returns there when it was moved away. Empty: anywhere. `given` names fields of `spec` that
-    count although they are empty, so that its `os` does not set them.
+    """Creates a VM.
+
+    `on_node` places the VM on that node, whether or not the node has the image, and makes it the
+    VM's home node, to which the VM returns after being migrated away. Empty means any node. `given`
+    names fields of `spec` that are explicitly empty, so that the defaults of `os` do not apply to
+    them.
     """
 
     spec: VmSpec = VmSpec()
@@ -22,11 +25,11 @@ class CreateVmRequest(Value, frozen=True):
 
 
 class UpdateVmRequest(Value, frozen=True):
-    """`update_mask` names the spec's fields to take; empty means all that are not empty.
+    """`update_mask` names the fields of `spec` to apply; empty applies all non-empty fields.
 
-    `new_tenant`, where given, is whose the VM is from then on, with its volumes. `platform` is what
-    it is to have from its next start on; None: as it was. `home` is the node that it returns to;
-    '*': none; empty: as it was.
+    `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline to
+    use from the next start; None keeps it. `home` is the new home node; '*' removes the home node,
+    and empty keeps it.
     """
 
     spec: VmSpec = VmSpec()
@@ -37,14 +40,16 @@ class UpdateVmRequest(Value, frozen=True):
 
 
 class ApplyVmRequest(Value, frozen=True):
-    """As UpdateVmRequest, creating the VM where there is none. `dry_run` changes nothing.
+    """Like UpdateVmRequest, but creates the VM if it does not exist. `dry_run` changes nothing.
 
-    `clone_of` names a VM: where the VM is created, its disk is a copy of that one's. `new_name`
-    renames the VM; it may have that name already. `on_node` as for CreateVmRequest: a VM that
-    exists elsewhere gets its home there, and stays where it is until MigrateVm moves it; '*': it
-    has none. `tenant` is that of a new VM, and one that is another's is refused; `new_tenant` moves
-    a VM that is there, with its volumes, and may have it already. `from_snapshot` is the snapshot
-    of `clone_of` whose disks are copied.
+    If the VM is created, its disks are copied from the VM `clone_of`, or from that VM's snapshot
+    `from_snapshot`. `new_name` renames the VM, which may already have that name.
+
+    `on_node` is as in CreateVmRequest. For an existing VM on another node, it only sets the home
+    node, and the VM stays until MigrateVm migrates it; '*' removes the home node.
+
+    `tenant` is the owner of a new VM; an existing VM of another tenant is rejected. `new_tenant`
+    transfers an existing VM and its volumes, and may already be the owner.
     """
 
     spec: VmSpec = VmSpec()
@@ -62,10 +67,10 @@ class ApplyVmRequest(Value, frozen=True):
 
 
 class ApplyVmReply(Value, frozen=True):
-    """`before` and `after` are YAML texts of the declared part, secrets as their fingerprints.
+    """`before` and `after` are the declared fields as YAML, with secrets shown as fingerprints.
 
-    `warnings` as in VmReply. `nodes` are there in a dry run for a new VM: where it would go, and
-    why to none of the others. So is `planned`: the VM as it would be created, without a UUID.
+    `warnings` are as in VmReply. In a dry run for a new VM, `nodes` shows the chosen node and why
+    the others were not chosen, and `planned` is the VM that would be created, without a UUID.
     """
 
     changed: bool = False
@@ -89,13 +94,13 @@ class StartVmRequest(Value, frozen=True):
 
 
 class StartVmAloneRequest(Value, frozen=True):
-    """Starts a VM of the node that is asked while no majority is there to decide it."""
+    """Starts a VM on the node that receives the request, while the cluster has no quorum."""
 
     name: str = ""
 
 
 class StopVmRequest(Value, frozen=True):
-    """`timeout_seconds` 0 means the node's default; `force` does not ask the guest."""
+    """`timeout_seconds` 0 uses the node's default. `force` skips the graceful shutdown."""
 
     name: str = ""
     force: bool = False
@@ -111,7 +116,7 @@ class ResumeVmRequest(Value, frozen=True):
 
 
 class RestartVmRequest(Value, frozen=True):
-    """`timeout_seconds` 0 means the node's default; `force` does not ask the guest."""
+    """`timeout_seconds` 0 uses the node's default. `force` skips the graceful shutdown."""
 
     name: str = ""
     force: bool = False
@@ -123,7 +128,7 @@ class ResetVmRequest(Value, frozen=True):
 
 
 class DeleteVmRequest(Value, frozen=True):
-    """A running VM is refused unless `force`."""
+    """Deleting a running VM requires `force`."""
 
     name: str = ""
     force: bool = False
@@ -149,7 +154,7 @@ class ListVmsReply(Value, frozen=True):
 
 
 class VmReply(Value, frozen=True):
-    """`warnings` say what was done all the same, and will hardly work in the guest."""
+    """`warnings` describe settings that were applied, but are unlikely to work in the guest."""
 
     vm: Vm | None = None
     warnings: tuple[str, ...] = ()

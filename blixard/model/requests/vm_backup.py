@@ -1,7 +1,8 @@
-"""Requests and replies about backups of VMs.
+"""Requests and replies for VM backups.
 
-`store` is a name of the setting backup.stores; it may be empty where there is only one. `node` is
-the one that opens the store; empty: that of the VM `name` where it answers, else the one asked.
+`store` is a name from the setting backup.stores, and may be empty if there is only one store.
+`node` is the node that opens the store. It defaults to the node of the VM `name` if that node is
+reachable, and otherwise to the node that receives the request.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from blixard.model.volume import Volume
 
 
 class BackupVmRequest(Value, frozen=True):
-    """`full` reads all of the disks, and not only what changed since the last backup."""
+    """`full` reads all blocks of the disks, instead of only the changes since the last backup."""
 
     name: str = ""
     store: str = ""
@@ -21,7 +22,7 @@ class BackupVmRequest(Value, frozen=True):
 
 
 class BackupVmProgress(Value, frozen=True):
-    """The last item has the backup. `moved_to`: the VM went to that node, where it goes on."""
+    """The last item has the backup. `moved_to` means that it continues on the VM's new node."""
 
     done_bytes: int = 0
     total_bytes: int = 0
@@ -31,7 +32,7 @@ class BackupVmProgress(Value, frozen=True):
 
 
 class ListVmBackupsRequest(Value, frozen=True):
-    """`name`: those taken under that name, and those of the VM that has it now; empty: all."""
+    """`name` selects backups taken under that name or of the VM now named so; empty selects all."""
 
     name: str = ""
     store: str = ""
@@ -42,10 +43,10 @@ class ListVmBackupsRequest(Value, frozen=True):
 
 
 class ListVmBackupsReply(Value, frozen=True):
-    """Oldest first. `warnings` name those that cannot be read.
+    """The backups, oldest first. `warnings` name the backups that cannot be read.
 
-    `cluster_id` is the answering cluster's. `default_backup` is the ID that RestoreVm with
-    `replace` takes for the requested name if it is given no ID; empty if it would refuse.
+    `cluster_id` is the responding cluster's ID. `default_backup` is the ID that RestoreVm with
+    `replace` uses for the requested name if it is given no ID; empty if it would refuse.
     """
 
     backups: tuple[VmBackup, ...] = ()
@@ -56,7 +57,7 @@ class ListVmBackupsReply(Value, frozen=True):
 
 
 class VerifyVmBackupsRequest(Value, frozen=True):
-    """`backups` are ids; none: all of the VM `name` or, without one, all that the caller sees."""
+    """`backups` are IDs. If empty: all backups of the VM `name`, or all that the caller can see."""
 
     name: str = ""
     backups: tuple[str, ...] = ()
@@ -65,7 +66,7 @@ class VerifyVmBackupsRequest(Value, frozen=True):
 
 
 class VerifyVmBackupsProgress(Value, frozen=True):
-    """An item with `backup` is the verdict on that one: `problem` is '' where it is whole."""
+    """An item with `backup` is the result for that backup. `problem` is '' if it is intact."""
 
     done_bytes: int = 0
     backup: VmBackup | None = None
@@ -73,7 +74,7 @@ class VerifyVmBackupsProgress(Value, frozen=True):
 
 
 class DeleteVmBackupsRequest(Value, frozen=True):
-    """`backups` are ids, of the VM `name` if one is given. Without any, only room is freed."""
+    """`backups` are IDs, of the VM `name` if given. Without IDs, only unused space is freed."""
 
     name: str = ""
     backups: tuple[str, ...] = ()
@@ -82,9 +83,7 @@ class DeleteVmBackupsRequest(Value, frozen=True):
 
 
 class DeleteVmBackupsReply(Value, frozen=True):
-    """`deleted` are the ids that were there. `waiting_bytes` are freed once the backups that are
-    being taken have ended.
-    """
+    """`deleted` are the IDs that existed. `waiting_bytes` are freed once running backups finish."""
 
     deleted: tuple[str, ...] = ()
     freed_bytes: int = 0
@@ -93,16 +92,20 @@ class DeleteVmBackupsReply(Value, frozen=True):
 
 
 class RestoreVmRequest(Value, frozen=True):
-    """`name` is the VM that was backed up, `backup` the id; empty: its newest. Without an id, an
-    existing VM is replaced only from a backup that this cluster took of the VM `name`.
+    """Restores a VM from a backup.
 
-    It becomes a new VM, called `new_name` or as before. With `replace`, a VM that has that name and
-    is off gets the disks and the definition instead. `keep_identity` gives a new VM the old UUID,
-    which is its cloud-init instance too, and the old MACs, addresses and forwarded ports. `tenant`
-    is whose a new VM is; empty: the backup's. `networks` are as in ImportVmRequest.
+    `name` is the VM that was backed up. `backup` is the ID; empty selects the newest backup.
+    Without an ID, an existing VM is replaced only from a backup that this cluster took of the VM
+    `name`.
 
-    `host_is_off`, with `replace`: the host of the VM to replace is off, and the VM comes back on
-    `node`. `from_node` names that host; the restore is refused if the VM is on another one.
+    By default a new VM is created, named `new_name` or as before. With `replace`, the stopped VM of
+    that name gets the backup's disks and definition instead. `keep_identity` gives a new VM the old
+    UUID (which is also its cloud-init instance ID), MACs, addresses and forwarded ports. `tenant`
+    is the owner of a new VM; empty uses the backup's tenant. `networks` are as in ImportVmRequest.
+
+    `host_is_off`, with `replace`, confirms that the host of the VM to replace is off; the VM is
+    then restored on `node`. `from_node` names that host, and the restore is rejected if the VM is
+    on another node.
 
     The VM gets the backup's labels without the keys in `drop_labels` (``*``: all), plus
     `new_labels`.
@@ -178,7 +181,7 @@ class InitVmBackupStoreRequest(Value, frozen=True):
 
 
 class InitVmBackupStoreReply(Value, frozen=True):
-    """`changed` is false where it was a store already."""
+    """`changed` is false if the store was already initialized."""
 
     store: VmBackupStore | None = None
     changed: bool = False

@@ -1,4 +1,4 @@
-"""Requests and replies that make a VM from another one, an archive or a foreign domain."""
+"""Requests and replies for cloning, exporting, importing and adopting VMs."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from blixard.model.vm import Power, Vm, VmSpec
 
 
 class CloneVmRequest(Value, frozen=True):
-    """`name` is the VM to clone, `spec.name` the new one; what else is given replaces its own.
+    """`name` is the source VM and `spec.name` the clone. Other given fields override the source's.
 
-    `from_snapshot` is the snapshot whose disks the clone gets; empty: the disks as they are.
+    `from_snapshot` is the snapshot whose disks are copied; empty copies the current disks.
     """
 
     name: str = ""
@@ -28,8 +28,8 @@ class ExportVmRequest(Value, frozen=True):
 class VmArchivePart(Value, frozen=True):
     """The next bytes of a VM archive: `zeros` zero bytes, then `data`.
 
-    Items before the first byte say in `prepared_bytes` how far its disk is put together; from
-    then on `total_bytes` is the archive's length. The last item has its `sha256` (hex).
+    Items before the first byte report in `prepared_bytes` how much of the disk has been assembled.
+    After that, `total_bytes` is the archive's size. The last item has the archive's `sha256` (hex).
     """
 
     zeros: int = 0
@@ -40,12 +40,12 @@ class VmArchivePart(Value, frozen=True):
 
 
 class ImportVmRequest(Value, frozen=True):
-    """What is given replaces what the archive says; 0 and the empty text keep that.
+    """Given fields override the archive's values; 0 and the empty string keep them.
 
-    `networks` are those of its cards: one for each, or one for all. `dry_run` makes nothing, and
-    needs the archive only up to its first disk. What differs from another hypervisor's machine is
-    in the reply's warnings. `root_disk` is the label or file name of the machine's disk that
-    becomes the root disk; empty: the disk that the machine boots from.
+    `networks` has one network per interface, or one for all interfaces. `dry_run` creates nothing,
+    and needs the archive only up to its first disk. The reply's warnings list how the VM differs
+    from the original on another hypervisor. `root_disk` is the label or file name of the disk that
+    becomes the root disk; empty selects the boot disk.
     """
 
     name: str = ""
@@ -69,19 +69,19 @@ class ListForeignDomainsReply(Value, frozen=True):
 
 
 class DiscardForeignDomainRequest(Value, frozen=True):
-    """`domain` is its name on the node."""
+    """`domain` is the libvirt domain's name on the node."""
 
     domain: str = ""
 
 
 class DiscardForeignDomainReply(Value, frozen=True):
-    """It is gone, with its disk."""
+    """Confirms that the domain and its disk were removed."""
 
 
 class AdoptVmRequest(Value, frozen=True):
-    """`domain` is its name on the node, `spec.name` the VM's; else as CloneVmRequest.
+    """`domain` is the libvirt domain's name, and `spec.name` is the name of the new VM.
 
-    `networks` and `dry_run` are as in ImportVmRequest.
+    `networks` and `dry_run` are as in ImportVmRequest, and the other fields as in CloneVmRequest.
     """
 
     domain: str = ""

@@ -1,4 +1,4 @@
-"""Requests and replies about VMs that start from their copies, and about their old disks."""
+"""Requests and replies for failover to a replica, and for the old disks that it leaves behind."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from blixard.model.vm_recovery import OldDisk, VmRecovery
 
 
 class RecoverVmRequest(Value, frozen=True):
-    """`node` has the copy to start from; empty: the one with the newest.
+    """`node` has the replica to fail over to; empty selects the node with the newest replica.
 
-    `host_is_off`: a person knows that the VM's host is. `from_node` is the node that this is known
-    of: a VM that is on another one is left alone. `force` overrides the VM's placement.
+    `host_is_off` is the operator's confirmation that the VM's host is powered off. `from_node` is
+    the node that the confirmation refers to; a VM on another node is left unchanged. `force`
+    overrides the VM's placement constraints.
     """
 
     name: str = ""
@@ -23,7 +24,7 @@ class RecoverVmRequest(Value, frozen=True):
 
 
 class RecoverVmReply(Value, frozen=True):
-    """Where nothing has `changed`, `recovery` is the one that the VM had before, if it had any."""
+    """If `changed` is false, `recovery` is the VM's previous failover, if any."""
 
     vm: Vm | None = None
     recovery: VmRecovery | None = None
@@ -31,7 +32,7 @@ class RecoverVmReply(Value, frozen=True):
 
 
 class CheckVmDisksRequest(Value, frozen=True):
-    """About the VM as it is at `revision`. `end_guest`: end its guest, if a disk is lost."""
+    """Checks the disks of the VM at `revision`. `end_guest` stops the guest if a disk is lost."""
 
     name: str = ""
     revision: int = 0
@@ -39,13 +40,13 @@ class CheckVmDisksRequest(Value, frozen=True):
 
 
 class CheckVmDisksReply(Value, frozen=True):
-    """`lost` says in words which disk is; '' where all are there."""
+    """`lost` describes the lost disk; '' if all disks are present."""
 
     lost: str = ""
 
 
 class ListOldDisksRequest(Value, frozen=True):
-    """`name` is what the VM was called when it was recovered."""
+    """`name` is the VM's name at the time of the failover."""
 
     name: str = ""
     node: str = ""
@@ -64,6 +65,6 @@ class DeleteOldDiskRequest(Value, frozen=True):
 
 
 class DeleteOldDiskReply(Value, frozen=True):
-    """`old_disk` is what is still to be removed, by a node that does not answer."""
+    """`old_disk` is set if the deletion is still pending because the node is unreachable."""
 
     old_disk: OldDisk | None = None

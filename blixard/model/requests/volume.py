@@ -13,7 +13,7 @@ class CreateVolumeRequest(Value, frozen=True):
 
 
 class ResizeVolumeRequest(Value, frozen=True):
-    """`size_mib` is not below the present size."""
+    """`size_mib` must not be less than the current size."""
 
     name: str = ""
     size_mib: int = 0
@@ -34,7 +34,7 @@ class ApplyVolumeRequest(Value, frozen=True):
 
 
 class ApplyVolumeReply(Value, frozen=True):
-    """`before` and `after` are YAML texts of the declared part."""
+    """`before` and `after` are the declared fields as YAML."""
 
     changed: bool = False
     before: str = ""
@@ -45,7 +45,7 @@ class ApplyVolumeReply(Value, frozen=True):
 
 
 class GetVolumeRequest(Value, frozen=True):
-    """`wait_seconds`: how long to wait until the node has done what was asked of it last."""
+    """`wait_seconds` is how long to wait for the node to finish the volume's last change."""
 
     name: str = ""
     wait_seconds: float = 0.0
