@@ -1,4 +1,4 @@
-"""Where and as whom to call: addresses, credentials, and the variables that give them."""
+"""Parses endpoints, and reads credentials from arguments, files and environment variables."""
 
 from __future__ import annotations
 
@@ -32,22 +32,25 @@ ENVIRONMENT = {
     "caller": "BLIXARD_CALLER",
     "cert_file": "BLIXARD_CERT_FILE",
 }
-"""A client's arguments, and the environment variables that give them."""
+"""Maps each client argument to the environment variable that provides it."""
 
 
 def parse_all(endpoint: str | Sequence[str]) -> tuple[Address, ...]:
-    """The endpoints that a text, or several, name, in order of preference.
+    """Parse a comma-separated string, or a sequence, into endpoints in order of preference.
 
-    :raises BlixardError: INVALID_ARGUMENT, field ``endpoint``, saying which part is wrong.
+    :raises BlixardError: INVALID_ARGUMENT for field ``endpoint``, naming the invalid part.
     """
     try:
         return read_all(endpoint if isinstance(endpoint, str) else ",".join(endpoint))
     except AddressError as error:
-        raise invalid("endpoint", str(error)) from None  # the cause may hold a password
+        raise invalid("endpoint", str(error)) from None  # the cause may contain a password
 
 
 def parse(text: str) -> Address:
-    """The one endpoint that a text names. :raises BlixardError: as `parse_all`."""
+    """Parse exactly one endpoint.
+
+    :raises BlixardError: as for `parse_all`.
+    """
     first, *more = parse_all(text)
     if more:
         raise invalid("endpoint", f"one is wanted here, not {1 + len(more)}")
@@ -56,10 +59,10 @@ def parse(text: str) -> Address:
 
 @dataclass(frozen=True, kw_only=True)
 class Credentials:
-    """What a TLS endpoint needs: a token, and the cluster's CA certificate (PEM file).
+    """The credentials for a TLS endpoint: an API token and the cluster's CA certificate (PEM).
 
-    `cert_file` (PEM: key and certificate) stands in for the token over HTTPS and QUIC.
-    `caller` is no credential: the name that the caller gives itself for the audit log.
+    `cert_file` (PEM key and certificate) replaces the token over HTTPS and QUIC. `caller` is not a
+    credential: it is the name that the client declares for the audit log.
     """
 
     token: str = ""
@@ -72,7 +75,7 @@ class Credentials:
 
 
 class Arguments(TypedDict, total=False):
-    """A client's arguments that say where and as whom to call."""
+    """The client arguments that specify the endpoint and the credentials."""
 
     endpoint: str
     token: str
@@ -82,15 +85,15 @@ class Arguments(TypedDict, total=False):
 
 
 def from_environment(environ: Mapping[str, str]) -> Arguments:
-    """The client's arguments that the ``BLIXARD_*`` variables give; empty ones are left out."""
+    """Return the client arguments from the ``BLIXARD_*`` variables, omitting empty variables."""
     found = {name: environ[key] for name, key in ENVIRONMENT.items() if environ.get(key)}
     return cast("Arguments", found)
 
 
 def tls_context(credentials: Credentials) -> ssl.SSLContext:
-    """A TLS 1.3 client context that trusts the cluster's CA, or the system's without one.
+    """Return a TLS 1.3 client context that trusts the cluster's CA or, by default, the system's.
 
-    :raises BlixardError: INVALID_ARGUMENT where the CA file cannot be read or holds none.
+    :raises BlixardError: INVALID_ARGUMENT if the CA file or the certificate file is unusable.
     """
     try:
         if credentials.ca_file and Path(credentials.ca_file).stat().st_size > CA_BYTES_MAX:
@@ -103,15 +106,15 @@ def tls_context(credentials: Credentials) -> ssl.SSLContext:
         try:
             context.load_cert_chain(credentials.cert_file)
         except (OSError, ssl.SSLError) as error:
-            said = error.strerror or error
-            raise invalid("cert_file", f"{credentials.cert_file}: {said}") from error
+            reason = error.strerror or error
+            raise invalid("cert_file", f"{credentials.cert_file}: {reason}") from error
     return context
 
 
 def read_ca(credentials: Credentials) -> bytes:
-    """The CA certificate in PEM, for wires with a TLS of their own.
+    """Return the CA certificate (PEM), for transports that set up TLS themselves.
 
-    :raises BlixardError: INVALID_ARGUMENT where there is none that can be used.
+    :raises BlixardError: INVALID_ARGUMENT if there is no usable CA certificate.
     """
     if not credentials.ca_file:
         raise invalid("ca_file", "this address wants the cluster's CA certificate")

@@ -1,4 +1,4 @@
-"""The asynchronous client: every public method as a typed coroutine."""
+"""Defines the asynchronous client, which offers each public API method as a typed coroutine."""
 
 from __future__ import annotations
 
@@ -53,25 +53,26 @@ class AsyncClient(
     MemberCalls,
     ClusterCalls,
 ):
-    """A client of one cluster, for one event loop; an async context manager.
+    """An asynchronous client for one cluster. Use it on one event loop, as a context manager.
 
-    Every call raises BlixardError alone. Calls that change something are executed once, even
-    where the client had to send them again.
+    Calls raise only BlixardError. A call that changes the cluster is executed once, even if the
+    client has to retry it.
 
     :param endpoint: ``unix:///PATH``, ``https://HOST:PORT``, ``grpc://HOST:PORT``,
-        ``grpc+unix:///PATH`` or ``ssh://USER@HOST``; several, with commas between them or as a
-        sequence, are asked in turn when one cannot be reached. ``dns:NAME`` finds them in the DNS,
-        ``mdns:`` on the LAN.
-    :param token: API token, for the TLS endpoints.
-    :param ca_file: PEM file of the cluster's CA; empty means the system's store.
-    :param cert_file: PEM file with a key and its certificate, for https in place of a token.
-    :param caller: what the caller calls itself in the audit log, as in ``AWX job 42``.
-    :param members: whether to ask a node that answers for the others, so that the client goes on
-        when those of `endpoint` are gone; a Unix socket is never asked.
-    :param timeout: seconds that a call may take unless it says otherwise; uploads, streams
-        and imports have no end of their own.
-    :param on_warning: called with each warning of a reply: what was done all the same, and will
-        hardly work in the guest. By default it is logged, by the logger ``blixard.client``.
+        ``grpc+unix:///PATH`` or ``ssh://USER@HOST``. Give several, separated by commas or as a
+        sequence, to fail over when an endpoint is unreachable. ``dns:NAME`` discovers endpoints in
+        DNS, and ``mdns:`` on the local network.
+    :param token: the API token for TLS endpoints.
+    :param ca_file: PEM file with the cluster's CA certificate; empty uses the system's trust store.
+    :param cert_file: PEM file with a key and its certificate, which replaces the token for https.
+    :param caller: the client's name in the audit log, such as ``AWX job 42``.
+    :param members: whether to learn the other members from a responding node, so that the client
+        keeps working if all of `endpoint` fail. Members are never learned through a Unix socket.
+    :param timeout: the default time limit of a call, in seconds. Uploads, streams and imports have
+        no time limit.
+    :param on_warning: called with each warning in a reply, for example about a setting that was
+        applied but is unlikely to work in the guest. By default, warnings go to the logger
+        ``blixard.client``.
     """
 
     def __init__(
@@ -102,12 +103,12 @@ class AsyncClient(
 
     @classmethod
     def from_environment(cls, *, timeout: float = 120.0) -> Self:
-        """A client of the endpoint that the ``BLIXARD_*`` variables name."""
+        """Create a client from the ``BLIXARD_*`` environment variables."""
         return cls(timeout=timeout, **from_environment(os.environ))
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """The endpoints in the order in which they would be asked now: who answered last first."""
+        """The endpoints in the order in which they would be tried: the last to respond is first."""
         return self._endpoints.addresses
 
     async def __aenter__(self) -> Self:

@@ -1,4 +1,4 @@
-"""The blocking client for scripts: the asynchronous one, on an event loop of its own."""
+"""Defines the blocking client for scripts, which runs an AsyncClient on its own event loop."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ T = TypeVar("T")
 def _blocking(
     method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Client, P], T]:
-    """The blocking twin of a coroutine method, with its parameters and its documentation."""
+    """Wrap a coroutine method as a blocking method with the same signature and docstring."""
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -33,7 +33,7 @@ def _blocking(
 def _iterating(
     method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T, None]],
 ) -> Callable[Concatenate[Client, P], Generator[T, None, None]]:
-    """The blocking twin of a stream; closing the generator cancels the call."""
+    """Wrap a streaming method as a blocking generator. Closing the generator cancels the call."""
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
@@ -43,9 +43,9 @@ def _iterating(
 
 
 class Client:
-    """A client of one cluster that blocks; a context manager, usable from any thread.
+    """A blocking client for one cluster. It is a context manager, and usable from any thread.
 
-    Its methods are AsyncClient's without the await; the arguments are the same.
+    It has the same methods and arguments as AsyncClient, without ``await``.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Client:
 
     @classmethod
     def from_environment(cls, *, timeout: float = 120.0) -> Self:
-        """A client of the endpoint that the ``BLIXARD_*`` variables name."""
+        """Create a client from the ``BLIXARD_*`` environment variables."""
         return cls(timeout=timeout, **from_environment(os.environ))
 
     @property
@@ -93,7 +93,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections and end the thread."""
+        """Close the connections and stop the background thread."""
         try:
             self._loop.run(self._client.close())
         finally:

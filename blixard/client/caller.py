@@ -1,4 +1,4 @@
-"""One logical call: a request id drawn once, a deadline, and as many attempts as are allowed."""
+"""Runs one logical call: generates its request ID, tracks its deadline, and retries it."""
 
 from __future__ import annotations
 
@@ -18,16 +18,18 @@ from blixard.transport.calls import deadline_after, seconds_until
 from blixard.transport.endpoint import Endpoint
 
 Body = Callable[[], AsyncIterator[bytes]]
-"""Makes an upload's bytes anew for each attempt."""
+"""Returns a fresh iterator over an upload's bytes. Called once per attempt."""
 
 
 def draw_request_id() -> str:
-    """A fresh request id."""
+    """Generate a new request ID."""
     return ids.new(time.time_ns() // 1_000_000, os.urandom(ids.RANDOM_BYTES))
 
 
 class Caller:
-    """Makes calls over one wire. Repeats what `RetryPolicy` allows, under the same id."""
+    """Makes calls over one transport, and retries them under the same ID as `RetryPolicy`
+    allows.
+    """
 
     def __init__(self, wire: Endpoint, retry: RetryPolicy) -> None:
         self._wire = wire
@@ -44,7 +46,7 @@ class Caller:
     ) -> Value:
         """Make a UNARY or UPLOAD call.
 
-        :param timeout_seconds: for all attempts together; None means no end.
+        :param timeout_seconds: the time limit for all attempts together; None for no limit.
         :raises BlixardError: the last attempt's error.
         """
         attempts = _Attempts(self._retry, method.effect, timeout_seconds)
@@ -70,11 +72,11 @@ class Caller:
         request_id: str = "",
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """Make a SERVER_STREAM or BIDIRECTIONAL call; closing the iterator cancels it.
+        """Make a SERVER_STREAM or BIDIRECTIONAL call. Closing the iterator cancels the call.
 
-        A READ stream that broke after its first item is not started again: the items already
-        handed out would come twice. A REPLICATED one is, since its items only tell progress.
-        One that sends items is never repeated: they cannot be had twice.
+        A READ stream that fails after its first item is not retried, because items would be
+        delivered twice. A REPLICATED stream is retried, because its items only report progress. A
+        call with `inputs` is never retried, because the inputs cannot be replayed.
 
         :raises BlixardError: the last attempt's error.
         """
@@ -101,12 +103,12 @@ class Caller:
                 await attempts.pause_or_raise(error)
 
     async def close(self) -> None:
-        """Close the wire."""
+        """Close the transport."""
         await self._wire.close()
 
 
 class _Attempts:
-    """The time and the failures of one logical call."""
+    """Tracks the deadline and the failed attempts of one logical call."""
 
     def __init__(self, policy: RetryPolicy, effect: Effect, timeout: float | None) -> None:
         self._policy = policy
@@ -117,18 +119,18 @@ class _Attempts:
         self._waited = 0.0
 
     def remaining(self) -> float | None:
-        """Seconds left for the next attempt, or None without a deadline."""
+        """Return the seconds left for the next attempt, or None without a deadline."""
         return seconds_until(self._deadline)
 
     async def pause_or_raise(self, error: BlixardError) -> None:
-        """Wait before the next attempt, or raise `error` where there is to be none."""
+        """Wait before the next attempt, or raise `error` if no further attempt is allowed."""
         self._failures += 1
         delay = self._policy.delay(
             self._effect,
             error,
             failures=self._failures,
             waited=self._waited,
-            jitter=random.random(),  # noqa: S311 - spreads load, protects nothing
+            jitter=random.random(),  # noqa: S311 - jitter, not used for security
         )
         if delay is None or (self._deadline is not None and self._now() + delay >= self._deadline):
             raise error

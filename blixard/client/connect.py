@@ -1,4 +1,4 @@
-"""From an address to the wire that is spoken there; a wire is imported when it is used."""
+"""Opens the transport for an address. Each transport is imported only when it is used."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from blixard.transport.endpoint import Endpoint
 
 
 def open_wire(address: Address, credentials: Credentials) -> Endpoint:
-    """A wire's client for an address; it connects with its first call.
+    """Return a transport client for an address. The client connects on its first call.
 
-    :raises BlixardError: INVALID_ARGUMENT where a TLS address comes without a token, the CA
-        file cannot be used, or the caller's name for itself is none.
+    :raises BlixardError: INVALID_ARGUMENT if a TLS address has no token, the CA file is unusable,
+        or the caller name is invalid.
     """
     validate.caller(credentials.caller)
     certified = credentials.cert_file and address.scheme in {"https", "quic"}
@@ -24,9 +24,9 @@ def open_wire(address: Address, credentials: Credentials) -> Endpoint:
 
 
 def check_searches(addresses: Iterable[Address], credentials: Credentials) -> None:
-    """Refuse to search for nodes that could not prove themselves: anybody can answer a search.
+    """Require credentials and a CA for discovery addresses, because anyone can answer a lookup.
 
-    :raises BlixardError: INVALID_ARGUMENT naming what is missing.
+    :raises BlixardError: INVALID_ARGUMENT, naming the missing argument.
     """
     for address in addresses:
         if address.is_search and not (credentials.token or credentials.cert_file):
@@ -73,7 +73,7 @@ def _ssh(address: Address, credentials: Credentials) -> Endpoint:
     from blixard.transport.http.client import HttpClient  # noqa: PLC0415
 
     try:
-        from blixard.client.ssh.tunnel import Tunnel  # noqa: PLC0415 - an extra
+        from blixard.client.ssh.tunnel import Tunnel  # noqa: PLC0415 - optional dependency
     except ImportError as error:
         raise invalid(
             "endpoint",
@@ -90,4 +90,4 @@ _WIRES: dict[str, Callable[[Address, Credentials], Endpoint]] = {
     "quic": _quic,
     "ssh": _ssh,
 }
-"""How each scheme of the grammar is spoken."""
+"""Maps each address scheme to the function that opens its transport."""

@@ -1,8 +1,9 @@
-"""A local directory as a tar archive, and an archive of a guest as a local directory. Blocking.
+"""Packs a local directory into a tar archive, and unpacks a guest's archive. Blocking I/O.
 
-Nothing in an archive is trusted: a guest may be hostile. It is unpacked into a new directory, in
-which no link exists while files are written, and only then merged into the target, never through a
-link. tarfile reads it and writes nothing: its own filters came with Python 3.11.4.
+An archive is untrusted, because the guest may be hostile. It is unpacked into a new directory,
+where symbolic links are created only after all files are written. The result is then merged into
+the target without following links. tarfile is used only to read the archive, because its extraction
+filters need Python 3.11.4.
 """
 
 from __future__ import annotations
@@ -21,18 +22,18 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 
 DEPTH_MAX = 100
-"""How many directories deep a name from a guest may lie."""
+"""Maximum directory depth of a path from a guest."""
 
-_MODE_MASK = 0o777  # no set-user-ID program changes sides
+_MODE_MASK = 0o777  # never copy the set-user-ID, set-group-ID or sticky bit
 _SPECIAL = "is no file, directory or link"
 _Parts = tuple[str, ...]
 
 
 class DirectoryCopy(Value, frozen=True):
-    """How many files and links were copied, and the bytes in them.
+    """The result of a directory copy: the number of files and links, and their total size.
 
-    `left_out` says of each thing that was not copied why, in words that are safe to print.
-    `verified`: the guest computed the same hash of the archive.
+    `left_out` explains each skipped entry, in text that is safe to print. `verified` means that the
+    guest computed the same hash of the archive.
     """
 
     files: int
@@ -42,7 +43,10 @@ class DirectoryCopy(Value, frozen=True):
 
 
 def pack(directory: Path, archive: Path) -> DirectoryCopy:
-    """Write the archive. :raises BlixardError: INVALID_ARGUMENT, field ``path``."""
+    """Write `directory` to the tar file `archive`.
+
+    :raises BlixardError: INVALID_ARGUMENT for field ``path``.
+    """
     if not directory.is_dir():
         raise invalid("path", f"{directory} is not a directory")
     files, size, left_out = 0, 0, []
@@ -76,9 +80,9 @@ def _walk(path: Path, name: str, but: Path) -> Iterator[tuple[Path, str]]:
 
 
 def workplace(target: Path) -> Path:
-    """A new, private directory on the file system of `target`, for `unpack` to work in.
+    """Create a private working directory for `unpack`, on the file system of `target`.
 
-    :raises BlixardError: INVALID_ARGUMENT, field ``path``.
+    :raises BlixardError: INVALID_ARGUMENT for field ``path``.
     """
     inside = target.is_dir()
     place = (target if inside else target.parent) / f".blixard-{secrets.token_hex(8)}"
@@ -90,12 +94,12 @@ def workplace(target: Path) -> Path:
 
 
 def unpack(archive: Path, place: Path, target: Path) -> DirectoryCopy:
-    """Make `target` have what the archive has; files are replaced, and others there stay.
+    """Merge the archive into `target`, replacing files of the same name and keeping the others.
 
-    :param place: from `workplace`; the caller removes it.
-    :raises BlixardError: FAILED_PRECONDITION for an archive that no tar would write, and where a
-        directory would replace something else or the reverse: nothing is changed then.
-        INVALID_ARGUMENT, field ``path``, where it cannot be written.
+    :param place: a directory from `workplace`, which the caller removes.
+    :raises BlixardError: FAILED_PRECONDITION, with nothing changed, if the archive is malformed, or
+        if a directory would replace a non-directory or the reverse. INVALID_ARGUMENT for field
+        ``path`` if `target` cannot be written.
     """
     new = place / "new"
     if os.path.lexists(target) and not target.is_dir():
@@ -104,8 +108,8 @@ def unpack(archive: Path, place: Path, target: Path) -> DirectoryCopy:
         with tarfile.open(archive, "r:") as tar:
             contents = _Unpacking(tar, new).run()
         moves = list(_moves(new, target)) if target.is_dir() else [(new, target)]
-        for source, there in moves:
-            source.replace(there)
+        for source, destination in moves:
+            source.replace(destination)
     except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
         raise _hostile(f"is no archive that can be read ({_shown(str(error))})") from error
     except OSError as error:
@@ -115,7 +119,7 @@ def unpack(archive: Path, place: Path, target: Path) -> DirectoryCopy:
 
 
 class _Unpacking:
-    """One archive into a directory that is not there yet."""
+    """Unpacks one archive into a directory that does not exist yet."""
 
     def __init__(self, tar: tarfile.TarFile, root: Path) -> None:
         self._tar, self._root = tar, root
@@ -143,7 +147,7 @@ class _Unpacking:
         if not parts or parts in self._files or parts in self._links or parts in self._directories:
             raise _hostile(f"has {shown} twice")
         self._directory(parts[:-1], 0o777)
-        if member.issparse():  # none was asked for, and its holes could be of any size
+        if member.issparse():  # never requested, and the holes could be of any size
             raise _hostile(f"has {shown} as a sparse file")
         if member.isreg():
             self._write(member, path, mode)
@@ -176,7 +180,7 @@ class _Unpacking:
         with os.fdopen(fd, "wb") as file:
             shutil.copyfileobj(source, file)
             file.flush()
-            os.fsync(fd)  # before it replaces another
+            os.fsync(fd)  # make the file durable before it replaces another
         with suppress(OverflowError, ValueError):
             os.utime(path, (member.mtime, member.mtime))
         self._size += member.size
@@ -192,9 +196,10 @@ def _parts(name: str) -> _Parts:
 
 
 def _stays_inside(link: _Parts, target: str) -> bool:
-    """Whether a link leads into the directory, wherever other such links lead.
+    """Return whether a link stays inside the directory, wherever other accepted links point.
 
-    So it may go up at its beginning alone: after a name, which can be a link, nobody knows whence.
+    ``..`` is allowed only at the start of the target. After a name, which may itself be a link, the
+    directory that ``..`` leads to is unknown.
     """
     parts = [part for part in target.split("/") if part not in {"", "."}]
     down = list(dropwhile("..".__eq__, parts))
@@ -203,28 +208,28 @@ def _stays_inside(link: _Parts, target: str) -> bool:
 
 
 def _moves(new: Path, target: Path) -> Iterator[tuple[Path, Path]]:
-    """The renames that merge one directory into another."""
+    """Yield the renames that merge one directory into another."""
     for source in sorted(new.iterdir()):
-        there = target / source.name
-        if not os.path.lexists(there):
-            yield source, there
+        dest = target / source.name
+        if not os.path.lexists(dest):
+            yield source, dest
             continue
-        directories = [stat.S_ISDIR(one.lstat().st_mode) for one in (source, there)]
+        directories = [stat.S_ISDIR(path.lstat().st_mode) for path in (source, dest)]
         if all(directories):
-            yield from _moves(source, there)
+            yield from _moves(source, dest)
         elif any(directories):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{_shown(str(there))} is a directory on one side, and a file or a link on the "
+                f"{_shown(str(dest))} is a directory on one side, and a file or a link on the "
                 "other: nothing was copied",
                 field="path",
             )
         else:
-            yield source, there
+            yield source, dest
 
 
 def _shown(name: str) -> str:
-    """A name from a guest, with nothing in it that a terminal would obey."""
+    """Format a name from a guest, escaping terminal control characters."""
     return repr(name[:300])
 
 

@@ -1,4 +1,4 @@
-"""Which endpoints there are: those given, those that searches find, those that members told."""
+"""Tracks a cluster's endpoints: configured, discovered, and learned from members."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from blixard.model.errors import BlixardError
 
 
 class Directory:
-    """The endpoints of a cluster, kept current.
+    """The up-to-date list of a cluster's endpoints.
 
-    :param given: endpoints and searches, in order of preference.
-    :param now: seconds on a clock that never goes back.
+    :param given: endpoints and discovery addresses, in order of preference.
+    :param now: a monotonic clock, in seconds.
     """
 
     def __init__(
@@ -28,7 +28,7 @@ class Directory:
 
     @property
     def known(self) -> tuple[Address, ...]:
-        """What is known without a search, the searches themselves left out."""
+        """The endpoints known without a new lookup, excluding the discovery addresses."""
         known: list[Address] = []
         for address in self._given:
             if address.is_search:
@@ -38,13 +38,13 @@ class Directory:
         return tuple(dict.fromkeys([*known, *self._told]))
 
     def told(self, addresses: Sequence[Address]) -> None:
-        """A member has said who the members are."""
+        """Record the member addresses that a node has reported."""
         self._told = tuple(addresses)
 
     async def endpoints(self) -> tuple[Address, ...]:
-        """All endpoints; searches are made whose results are too old.
+        """Return all endpoints, repeating any lookup whose result has expired.
 
-        :raises BlixardError: a search's, where nothing at all is known.
+        :raises BlixardError: a lookup's error, if no endpoint is known.
         """
         failure: BlixardError | None = None
         for address in self._given:
@@ -53,7 +53,7 @@ class Directory:
             try:
                 found = await self._search(address)
             except BlixardError as error:
-                failure = error  # what was found before may still be there
+                failure = error  # the earlier result may still be valid
             else:
                 self._found[address] = (found, self._now())
         if not self.known and failure is not None:

@@ -1,4 +1,4 @@
-"""A file that appears whole and proved, or not at all."""
+"""Writes a downloaded file atomically, after verifying its hash."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _ZEROS = bytes(1 << 20)
 
 
 class FileTarget:
-    """Bytes for a file, kept in a temporary one beside it until `finish`. Blocking.
+    """A download target. Data goes to a temporary file next to `path` until `finish`. Blocking I/O.
 
-    Zero runs become holes. Whoever makes one calls `finish` or `discard`.
+    Runs of zeros become holes. The owner must call `finish` or `discard`.
 
-    :param overwrite: whether a file that is there may be replaced.
-    :param mode: permission bits of the file; the umask takes some away.
-    :raises BlixardError: INVALID_ARGUMENT, field ``path``, where it cannot be made;
-        ALREADY_EXISTS where it is there.
+    :param overwrite: whether an existing file may be replaced.
+    :param mode: the file's permission bits, before the umask is applied.
+    :raises BlixardError: for field ``path``: INVALID_ARGUMENT if the file cannot be created,
+        ALREADY_EXISTS if it exists.
     """
 
     def __init__(self, path: Path, *, overwrite: bool = False, mode: int = 0o666) -> None:
@@ -39,7 +39,7 @@ class FileTarget:
         self.size = 0
 
     def write(self, zeros: int, data: bytes) -> None:
-        """Take in ``zeros`` zero bytes, then ``data``."""
+        """Append ``zeros`` zero bytes, then ``data``."""
         self.size += zeros
         while zeros > 0:
             count = min(zeros, len(_ZEROS))
@@ -56,10 +56,10 @@ class FileTarget:
             rest = rest[count:]
 
     def finish(self, sha256: str, *, doubt: str = "verify the image") -> None:
-        """Make the file durable under its name, if its content has this hash.
+        """Verify the content against `sha256`, then make the file durable under its final name.
 
-        :param doubt: what to do about another content.
-        :raises BlixardError: INTERNAL for another content; as the constructor does.
+        :param doubt: the remedy that the error message suggests if the hash differs.
+        :raises BlixardError: INTERNAL if the hash differs; otherwise as for the constructor.
         """
         if (found := self._sha256.hexdigest()) != sha256:
             raise BlixardError(
@@ -81,7 +81,7 @@ class FileTarget:
         self.discard()
 
     def discard(self) -> None:
-        """Close and remove the temporary file; twice does no harm."""
+        """Close and remove the temporary file. Safe to call twice."""
         if self._fd >= 0:
             self._temporary.unlink(missing_ok=True)
             os.close(self._fd)

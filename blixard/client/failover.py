@@ -1,4 +1,4 @@
-"""Several endpoints as one: the next is asked where one cannot be reached."""
+"""Combines several endpoints into one, failing over to the next when an endpoint is unreachable."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ from blixard.transport.endpoint import Endpoint
 from blixard.transport.unreachable import Unreachable
 
 MEMBERS_SECONDS = 60.0
-"""How old what a member told may become before one is asked again."""
+"""Minimum interval between refreshes of the member list."""
 
 _PROBE = method("ClusterService", "HealthCheck")
 
 
 class Failover:
-    """An Endpoint over several; it goes on where a call was answered last.
+    """An Endpoint that fails over among several endpoints, preferring the last to respond.
 
-    A call that may be repeated is made at one after the other, under the same request id, until
-    one answers. Any other is made once: at one that has answered, or that answers a question
-    about its health first.
+    A repeatable call is tried at each endpoint in turn, under the same request ID, until an
+    endpoint responds. Any other call is made only once, at an endpoint that has already responded
+    or that first passes a health check.
 
-    :param open_wire: makes the client of one endpoint, which connects when it is first used.
-    :param ask_members: whether a node that answers is asked who else is there, now and then, so
-        that the loss of those given does no harm.
-    :raises BlixardError: what `open_wire` raises.
+    :param open_wire: creates the client for one endpoint, which connects on first use.
+    :param ask_members: whether to ask a responding node periodically for the other members, so that
+        the client survives the loss of the configured endpoints.
+    :raises BlixardError: any error from `open_wire`.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class Failover:
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """The endpoints known, in the order in which they would be asked now."""
+        """The known endpoints, in the order in which they would be tried."""
         return self._preference.order(self._directory.known)
 
     async def unary(
@@ -68,7 +68,7 @@ class Failover:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - the name is Endpoint's
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """As Endpoint.unary."""
@@ -93,10 +93,10 @@ class Failover:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - Endpoint's word for the deadline
+        timeout: float | None = None,  # noqa: ASYNC109 - the name is Endpoint's
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream; one that broke after an item is not begun anew elsewhere."""
+        """As Endpoint.stream. A stream that fails after its first item does not fail over."""
         until = deadline_after(timeout)
         failures: list[BlixardError] = []
         repeatable = method.effect is not Effect.LOCAL and inputs is None
@@ -133,7 +133,7 @@ class Failover:
             await wire.close()
 
     async def _places(self, until: float | None, *, repeatable: bool) -> Sequence[Address]:
-        """Where to make a call, one after the other."""
+        """Return the endpoints to try for a call, in order."""
         order = self._preference.order(await self._directory.endpoints())
         if repeatable or len(order) == 1:
             return order
@@ -147,7 +147,7 @@ class Failover:
         return self._wires[address]
 
     def _answered(self, address: Address) -> None:
-        """Note who answered, and ask that one who else is there."""
+        """Record that an endpoint responded, and refresh the member list from it if that is due."""
         self._preference.answered(address)
         now = asyncio.get_running_loop().time()
         if self._asks_members and not address.is_unix and now >= self._asked_at + MEMBERS_SECONDS:
@@ -155,11 +155,11 @@ class Failover:
             self._asking = spawn(self._learn(address), name="members", on_failure=lambda _: None)
 
     async def _learn(self, address: Address) -> None:
-        with suppress(BlixardError):  # a token may not be allowed to know
+        with suppress(BlixardError):  # the token may lack permission to list members
             self._directory.told(await ask_members(address, self._wire(address)))
 
     def _elsewhere(self, address: Address, error: BlixardError) -> BlixardError:
-        """The error, where another endpoint may do better; raises any other."""
+        """Return `error` if another endpoint might succeed; otherwise raise it."""
         denied = error.code is Code.PERMISSION_DENIED and address.is_unix
         unreached = error.code is Code.UNAVAILABLE or error.field == "endpoint" or denied
         if unreached or error.code is Code.DEADLINE_EXCEEDED:
@@ -170,13 +170,13 @@ class Failover:
 
 
 def summary(failures: Sequence[BlixardError]) -> BlixardError:
-    """One error for a call that no endpoint could serve."""
+    """Combine the errors of all endpoints into one error."""
     if len(failures) == 1:
         return failures[0]
     waits = [error.retry_after for error in failures if error.retry_after is not None]
     codes = {error.code for error in failures}
-    nobody = all(isinstance(error, Unreachable) for error in failures)
-    return (Unreachable if nobody else BlixardError)(
+    all_unreachable = all(isinstance(error, Unreachable) for error in failures)
+    return (Unreachable if all_unreachable else BlixardError)(
         codes.pop() if len(codes) == 1 else Code.UNAVAILABLE,
         "no endpoint could serve the call: " + "; ".join(error.message for error in failures),
         retry_after=min(waits) if waits else None,

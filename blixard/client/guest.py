@@ -1,4 +1,4 @@
-"""Taking in a file of a guest."""
+"""Receives a file that is copied from a guest."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.client.upload import Progress
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 
-_MODE_MASK = 0o777  # no set-user-ID program comes out of a guest
+_MODE_MASK = 0o777  # never accept the set-user-ID, set-group-ID or sticky bit from a guest
 
 
 async def receive(
@@ -22,9 +22,9 @@ async def receive(
     overwrite: bool,
     progress: Progress | None,
 ) -> r.CopyFromVmReply:
-    """Write CopyFromVm's items to a file; its last item, with the size and the mode.
+    """Write a CopyFromVm stream to a file, and return its last item, which has the size and mode.
 
-    :raises BlixardError: see FileTarget; INTERNAL where the items are not what they should be.
+    :raises BlixardError: as for FileTarget; INTERNAL if the stream is malformed or incomplete.
     """
     first = await anext(items, None)
     if first is None:

@@ -1,4 +1,4 @@
-"""An event loop in a thread of its own, for callers that block."""
+"""Runs an event loop in a background thread, for the blocking client."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from typing import Any, TypeAlias, TypeVar
 T = TypeVar("T")
 
 _Queue: TypeAlias = "asyncio.Queue[tuple[T] | Exception | None]"
-"""A stream's items, each in a tuple; then the error that ended it, or None."""
+"""A stream's items, each wrapped in a tuple, followed by the final error or None."""
 
 _AHEAD = 16
-"""How many items of a stream are fetched before somebody takes them."""
+"""Number of stream items that are read ahead of the consumer."""
 
 
 class LoopThread:
-    """Runs coroutines to their end for threads that wait. It may be used from any thread."""
+    """Runs coroutines to completion on behalf of blocking callers. Usable from any thread."""
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
@@ -27,9 +27,9 @@ class LoopThread:
         self._thread.start()
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """The coroutine's result; it is cancelled where the waiting thread is interrupted.
+        """Run a coroutine and return its result. Cancel it if the waiting thread is interrupted.
 
-        :raises RuntimeError: where the loop is closed already.
+        :raises RuntimeError: if the loop is closed.
         """
         if self._loop.is_closed():
             coroutine.close()
@@ -42,9 +42,9 @@ class LoopThread:
             raise
 
     def iterate(self, make: Callable[[], AsyncGenerator[T, None]]) -> Generator[T, None, None]:
-        """The items of an async generator, which lives in one task from start to end.
+        """Yield the items of an async generator, which runs in a single task throughout.
 
-        That task reads at most a few items ahead; closing this generator cancels it.
+        The task reads a few items ahead. Closing this generator cancels the task.
         """
         queue: _Queue[T] = asyncio.Queue(_AHEAD)
         pump: Future[None] = asyncio.run_coroutine_threadsafe(_pump(make, queue), self._loop)
@@ -57,7 +57,7 @@ class LoopThread:
             pump.cancel()
 
     def close(self) -> None:
-        """Cancel what runs and end the thread; closing twice is fine."""
+        """Cancel the running tasks and stop the thread. Safe to call twice."""
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._thread.join()
@@ -72,7 +72,7 @@ async def _pump(make: Callable[[], AsyncGenerator[T, None]], queue: _Queue[T]) -
         async with aclosing(make()) as items:
             async for item in items:
                 await queue.put((item,))
-    except Exception as error:  # the reader raises it
+    except Exception as error:  # re-raised in the consuming thread
         await queue.put(error)
     else:
         await queue.put(None)

@@ -1,4 +1,6 @@
-"""What `import_vm` sends: an archive as it is, or a machine's description and files as one."""
+"""Builds the upload for `import_vm`: an unchanged archive, or a description packed with its
+files.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ _DISK_SUFFIXES = frozenset({".vmdk", ".vdi", ".vhd", ".vhdx", ".qcow2", ".raw", 
 
 
 class _Source(NamedTuple):
-    """A machine's local files. `listed` are the files that the manifest may name, by name."""
+    """The local files of a VM to import. `listed` has the files that the manifest may name."""
 
     machine: Machine
     description: Slice
@@ -32,14 +34,14 @@ class _Source(NamedTuple):
 
 
 class Packing:
-    """Slices, and the bytes between them, as an upload's body; each call reads from the start."""
+    """An upload body made of file slices and literal bytes. Each call reads from the start."""
 
     def __init__(self, pieces: Sequence[bytes | Slice], progress: Progress | None) -> None:
         self._pieces = pieces
         self._progress = progress
 
     async def __call__(self) -> AsyncIterator[bytes]:
-        done, total = 0, sum(one.size for one in self._pieces if isinstance(one, Slice))
+        done, total = 0, sum(piece.size for piece in self._pieces if isinstance(piece, Slice))
         for piece in self._pieces:
             if not isinstance(piece, Slice):
                 yield piece
@@ -62,30 +64,32 @@ async def body_of(
     progress: Progress | None,
     root_disk: str = "",
 ) -> Body:
-    """The body for a file of any kind. A dry run verifies the disks here and sends only samples.
+    """Return the upload body for any supported file.
 
-    A compressed archive is sent as it is, and the daemon unpacks it.
+    A dry run verifies the disks locally, and sends only samples of them. A compressed archive is
+    sent unchanged, and the daemon unpacks it.
 
-    :param directories: where a description's files may lie, other than beside it. Only their names
-        count: a stranger's description does not choose what is read here.
-    :param files: the file of a part, by its label.
-    :raises BlixardError: INVALID_ARGUMENT; FAILED_PRECONDITION where a disk is in use.
+    :param directories: where to look for a description's files, besides its own directory. Only the
+        base names in the description are used, so an untrusted description cannot choose which
+        paths are read.
+    :param files: maps the label of a part to its file.
+    :raises BlixardError: INVALID_ARGUMENT; FAILED_PRECONDITION if a disk is in use.
     """
 
     def pack() -> Body:
         plain = FileBody(path, progress)
-        whole = Slice(path, 0, plain.size_bytes)
-        if tar_headers.first_name(whole.read(0, vm_archive.BLOCK_BYTES)) is not None:
-            members = _members(whole)
+        content = Slice(path, 0, plain.size_bytes)
+        if tar_headers.first_name(content.read(0, vm_archive.BLOCK_BYTES)) is not None:
+            members = _members(content)
             described = _named(members, ".ovf")
             if not described:
                 return (_head_of_export(members) if dry_run else None) or plain
             source = _in_archive(path, described[0], members, root_disk)
         elif path.suffix.lower() in _DISK_SUFFIXES:
             raise invalid("path", f"{path} is a disk, not a VM: {reading.BARE_DISK_REMEDY}")
-        elif path.suffix.lower() in reading.SUFFIXES or _is_text(whole):
-            machine = reading.read(_small(whole), root_disk)
-            source = _in_directory(whole, machine, _beside(path, machine, directories, files))
+        elif path.suffix.lower() in reading.SUFFIXES or _is_text(content):
+            machine = reading.read(_small(content), root_disk)
+            source = _in_directory(content, machine, _beside(path, machine, directories, files))
         else:
             return plain
         _verify(source, parts=dry_run)
@@ -95,7 +99,7 @@ async def body_of(
 
 
 def _members(archive: Slice) -> dict[str, Slice]:
-    """The files in a tar archive, by their paths."""
+    """Return the files in a tar archive, keyed by path."""
     return {
         member.name: Slice(archive.path, member.offset, member.size)
         for member in tar_headers.members(archive.read, archive.size)
@@ -103,7 +107,10 @@ def _members(archive: Slice) -> dict[str, Slice]:
 
 
 def _head_of_export(members: Mapping[str, Slice]) -> Body | None:
-    """An archive of `export_vm` up to its disk, which is verified here; None for other archives."""
+    """Verify the disk in an `export_vm` archive, and return the part of the archive before it.
+
+    Return None for other archives.
+    """
     name = next((name for name in members if name in vm_archive.DISKS), None)
     if name is None or vm_archive.SUMS not in members:
         return None
@@ -121,7 +128,9 @@ def _is_text(file: Slice) -> bool:
 
 
 def _small(file: Slice) -> bytes:
-    """A description or a manifest. One byte over the limit makes the reader refuse the file."""
+    """Read a description or a manifest, up to one byte over the limit so that excess is
+    rejected.
+    """
     return file.read(0, reading.DESCRIPTION_MAX + 1)
 
 
@@ -186,7 +195,7 @@ def _digests(file: Slice, algorithms: set[str]) -> Digests:
 def _beside(
     path: Path, machine: Machine, directories: Sequence[Path], files: Mapping[str, Path]
 ) -> dict[Part, Slice]:
-    """The files of a machine. All disks have one; variables and a TPM's state may have none."""
+    """Find the files of a VM's parts. Disks are required; UEFI variables and TPM state are not."""
     labels = [part.label for part in machine.parts]
     for label in files.keys() - set(labels):
         raise invalid("files", f"the machine has no {words(label)}, but {', '.join(labels)}")
@@ -216,32 +225,35 @@ def _beside(
 
 
 def _look_for(part: Part, places: Sequence[Path], number: str) -> Path | None:
-    """:param number: of a VM of Proxmox, whose storage keeps its files in images/NUMBER."""
+    """Find the file of one part in `places`, or return None.
+
+    :param number: the ID of a Proxmox VM, whose storage keeps its files in images/NUMBER.
+    """
     below = ("", number, f"images/{number}") if number.isdecimal() else ("",)
-    there: dict[str, Path] = {}
+    matches: dict[str, Path] = {}
     for name in part.file_names:
         files = filter(os.path.exists, (place / sub / name for place in places for sub in below))
-        there = there or {os.path.realpath(file): file for file in files}
-    if len(there) > 1:
+        matches = matches or {os.path.realpath(file): file for file in files}
+    if len(matches) > 1:
         raise invalid(
             "path",
-            f"{part.label} may be {' or '.join(map(str, there.values()))}: say which "
+            f"{part.label} may be {' or '.join(map(str, matches.values()))}: say which "
             f"(--file {part.label}=PATH)",
         )
-    return next(iter(there.values()), None)
+    return next(iter(matches.values()), None)
 
 
 def _packed(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
-    """The archive that blixard.machines.upload describes."""
+    """Yield the archive in the format that `blixard.machines.upload` describes."""
     members: dict[str, bytes | Slice | None] = {
         upload.DESCRIPTION: source.description,
         upload.MANIFEST: source.manifest,
     }
-    for place, part in enumerate(source.machine.parts):
+    for index, part in enumerate(source.machine.parts):
         if dry_run and part in source.machine.disks:
-            members[f"{place}{upload.SAMPLE_SUFFIX}"] = _sample(source.parts[part]).encode()
+            members[f"{index}{upload.SAMPLE_SUFFIX}"] = _sample(source.parts[part]).encode()
         else:
-            members[str(place)] = source.parts.get(part)
+            members[str(index)] = source.parts.get(part)
     for name, content in members.items():
         if content is None:
             continue
@@ -249,7 +261,7 @@ def _packed(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
         yield vm_archive.header(name, size, 0)
         if isinstance(content, Slice):
             yield content
-        else:  # in frames of the usual size, and no empty one, which would end the body
+        else:  # use frames of the usual size; an empty frame would end the body
             yield from (content[at : at + CHUNK_BYTES] for at in range(0, size, CHUNK_BYTES))
         if padding := vm_archive.padding(size):
             yield bytes(padding)

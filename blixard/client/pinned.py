@@ -1,8 +1,9 @@
-"""Finds the CA of a cluster that is known by the beginning of its hash alone.
+"""Connects to a cluster whose CA is known only by a prefix of its hash (certificate pinning).
 
-Listeners show the CA's certificate after their own. It is taken from a connection on which nothing
-is sent, and compared; the connection that matters then trusts that CA and no other. So who sits in
-between can show the right certificate, but never answer for it.
+Listeners present the CA certificate after their own. The client reads it from a connection on which
+it sends no data, and compares its hash. The real connection then trusts only that CA. A man in the
+middle can present the correct CA certificate, but cannot present a server certificate that it
+signed.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ from blixard.transport.showing import certificates_shown
 
 
 async def open_pinned(host: str, port: int, *, pins: Callable[[str], bool], token: str) -> Endpoint:
-    """A client of a listener, gRPC or HTTPS, whose CA is the right one.
+    """Return a gRPC or HTTPS client for a listener that presents the pinned CA.
 
-    :param pins: whether that is so for the SHA-256 (hex) of a CA's certificate.
-    :raises BlixardError: UNAUTHENTICATED where the listener shows no such CA, UNAVAILABLE where
-        nobody answers.
+    :param pins: returns whether the SHA-256 (hex) of a CA certificate matches the pin.
+    :raises BlixardError: UNAUTHENTICATED if the listener presents no such CA, UNAVAILABLE if it is
+        unreachable.
     """
     chain, protocol = await certificates_shown(host, port)
     found = [der for der in chain if pins(hashlib.sha256(der).hexdigest())]
@@ -33,7 +34,7 @@ async def open_pinned(host: str, port: int, *, pins: Callable[[str], bool], toke
         )
     ca = ssl.DER_cert_to_PEM_cert(found[0])
     if protocol == "h2":
-        from blixard.transport.grpc.client import GrpcClient  # noqa: PLC0415 - costs, as in connect
+        from blixard.transport.grpc.client import GrpcClient  # noqa: PLC0415 - slow to import
 
         return GrpcClient.tls(host, port, token=token, ca=ca.encode())
     from blixard.transport.http.client import HttpClient  # noqa: PLC0415

@@ -1,4 +1,4 @@
-"""In which order endpoints are asked: pure bookkeeping of who answered."""
+"""Orders endpoints by their recent successes and failures."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from blixard.client.grammar import Address
 
 
 class Preference:
-    """Who answered last comes first, who failed since comes last; else the given order stays."""
+    """Puts the last endpoint to respond first and failed endpoints last, else keeps the order."""
 
     def __init__(self) -> None:
         self._last: Address | None = None
@@ -16,22 +16,22 @@ class Preference:
 
     @property
     def certain(self) -> bool:
-        """Whether the first one has answered and not failed since."""
+        """Whether the first endpoint has responded, and has not failed since."""
         return self._last is not None
 
     def order(self, addresses: Iterable[Address]) -> list[Address]:
-        """The endpoints, the best one first."""
+        """Return the endpoints, most preferred first."""
         return sorted(
             addresses, key=lambda address: (address != self._last, address in self._failed)
         )
 
     def answered(self, address: Address) -> None:
-        """An endpoint has served a call."""
+        """Record that an endpoint has served a call."""
         self._last = address
         self._failed.discard(address)
 
     def failed(self, address: Address) -> None:
-        """An endpoint could not be reached, or not serve."""
+        """Record that an endpoint was unreachable, or could not serve a call."""
         self._failed.add(address)
         if self._last == address:
             self._last = None

@@ -1,7 +1,7 @@
-"""QUIC for whoever is no node.
+"""Provides the QUIC transport for clients that are not nodes.
 
-It takes a certificate of the cluster's CA, as `blixard cert create` makes. That says who calls,
-unless there is a token besides.
+The client needs a certificate from the cluster's CA, which `blixard cert create` issues. The
+certificate identifies the caller, unless a token is also given.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from blixard.transport.quic.ports import PeerAddress
 
 
 class QuicCaller(QuicClient):
-    """An Endpoint with an engine of its own.
+    """An Endpoint that owns its QUIC engine.
 
-    :raises BlixardError: INVALID_ARGUMENT where a file cannot be used.
+    :raises BlixardError: INVALID_ARGUMENT if the CA file or the certificate file is unusable.
     """
 
     def __init__(self, address: Address, credentials: Credentials) -> None:
         self._engine = QuicEngine(_shown(credentials))
-        there = PeerAddress(address.host, address.port)
+        peer = PeerAddress(address.host, address.port)
         super().__init__(
-            Connections(self._engine, there, server_name=address.host),
+            Connections(self._engine, peer, server_name=address.host),
             token=credentials.token,
             caller=credentials.caller,
         )
@@ -43,7 +43,7 @@ class QuicCaller(QuicClient):
 def _shown(credentials: Credentials) -> NodeCredentials:
     if not credentials.cert_file:
         raise invalid("cert_file", "quic:// wants a certificate: blixard cert create makes one")
-    ca = read_ca(credentials)  # it has tried both files
+    ca = read_ca(credentials)  # validates both files
     own = Path(credentials.cert_file).read_bytes()
     return NodeCredentials(
         ca_cert_pem=ca,

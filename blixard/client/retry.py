@@ -1,4 +1,4 @@
-"""Whether and when a failed call is tried again: pure arithmetic over what is known."""
+"""Decides whether and when a failed call is retried."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from blixard.schema.methods import Effect
 
 @dataclass(frozen=True, kw_only=True)
 class RetryPolicy:
-    """How patient a client is.
+    """The retry limits of a client: exponential backoff with jitter.
 
-    Delays double from `first_delay` seconds up to `longest_delay`; each is shortened by up
-    to half at random, so that clients that failed together do not come back together. All
-    delays of a call add up to `budget` seconds at most.
+    Delays double from `first_delay` seconds up to `longest_delay`. Each delay is randomly shortened
+    by up to half, so that clients that failed together do not retry together. The delays of one
+    call add up to at most `budget` seconds.
     """
 
     attempts: int = 5
@@ -25,21 +25,21 @@ class RetryPolicy:
     def delay(
         self, effect: Effect, error: BlixardError, *, failures: int, waited: float, jitter: float
     ) -> float | None:
-        """Seconds to wait before the next attempt, or None to give up.
+        """Return the seconds to wait before the next attempt, or None to give up.
 
-        Only UNAVAILABLE says that nothing happened or that the same request id may safely be
-        sent again; LOCAL calls are never repeated, because no result of theirs is kept. Who calls
-        too often, and is told when to come back, does so until the budget is spent: others by the
-        same token may be first, any number of times.
+        UNAVAILABLE is retried, because it means that nothing happened or that the request ID can
+        safely be sent again. LOCAL calls are never retried, because their results are not stored. A
+        rate-limited call with a `retry_after` is retried until the budget is spent, regardless of
+        `attempts`, because other clients with the same token may get ahead of it repeatedly.
 
-        :param failures: how many attempts have failed, this one included.
-        :param waited: seconds of delay already spent on this call.
-        :param jitter: a draw from [0, 1).
+        :param failures: the number of failed attempts, including this one.
+        :param waited: the seconds of delay already spent on this call.
+        :param jitter: a random number in [0, 1).
         """
-        told = error.code is Code.RESOURCE_EXHAUSTED and error.retry_after is not None
-        if effect is Effect.LOCAL or not (told or error.code is Code.UNAVAILABLE):
+        rate_limited = error.code is Code.RESOURCE_EXHAUSTED and error.retry_after is not None
+        if effect is Effect.LOCAL or not (rate_limited or error.code is Code.UNAVAILABLE):
             return None
-        if failures >= self.attempts and not (told and self.attempts > 1):
+        if failures >= self.attempts and not (rate_limited and self.attempts > 1):
             return None
         backoff = min(self.longest_delay, self.first_delay * 2.0 ** (failures - 1))
         delay = backoff * (1 - jitter / 2)
@@ -49,4 +49,4 @@ class RetryPolicy:
 
 
 NEVER = RetryPolicy(attempts=1)
-"""The policy of a caller that handles failures itself."""
+"""A policy without retries, for callers that handle failures themselves."""

@@ -1,4 +1,6 @@
-"""Local files and block devices that an import reads, and whether they are in use. Blocking."""
+"""Reads local files and block devices for an import, and detects if they are in use. Blocking
+I/O.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ _FLOCK = struct.Struct("hhqqi4x")  # Linux's struct flock: type, whence, start, 
 
 
 class Slice(NamedTuple):
-    """Bytes of a file or a block device. `modified_ns` is set for a file that is read whole."""
+    """A byte range of a file or block device. `modified_ns` is set if it covers the entire file."""
 
     path: Path
     offset: int
@@ -26,7 +28,10 @@ class Slice(NamedTuple):
     modified_ns: int | None = None
 
     def read(self, at: int, count: int) -> bytes:
-        """:raises BlixardError: where the bytes are not there."""
+        """Read up to `count` bytes at offset `at` of the slice.
+
+        :raises BlixardError: if the file is unreadable or too short.
+        """
         count = min(count, self.size - at)
         try:
             with self.path.open("rb") as file:
@@ -39,7 +44,9 @@ class Slice(NamedTuple):
         return data
 
     def check_unchanged(self) -> None:
-        """A copy of a disk that is being written is inconsistent, so check before and after.
+        """Check that the file is unused and unmodified. Call this before and after reading.
+
+        A copy of a disk that is being written would be inconsistent.
 
         :raises BlixardError: FAILED_PRECONDITION if the file is in use or has been written.
         """
@@ -58,7 +65,7 @@ class Slice(NamedTuple):
 
 
 def whole_file(path: Path) -> Slice:
-    """All of a regular file or a block device. :raises BlixardError: INVALID_ARGUMENT."""
+    """Return a slice that covers a regular file or block device, or raise INVALID_ARGUMENT."""
     try:
         status = path.stat()
         if not (stat.S_ISREG(status.st_mode) or stat.S_ISBLK(status.st_mode)):
@@ -86,7 +93,7 @@ def _is_in_use(path: Path) -> bool:
 
 
 def _would_block(fd: int, kind: int, start: int, length: int) -> bool:
-    """Whether another program's lock conflicts with this one. No lock is taken."""
+    """Return whether another program's lock conflicts with this lock, without taking it."""
     if not hasattr(fcntl, "F_OFD_GETLK"):  # not Linux
         return False
     try:

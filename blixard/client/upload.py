@@ -1,4 +1,4 @@
-"""The bytes of an upload, read from a file without blocking the event loop."""
+"""Reads the body of an upload from a file or pipe, without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code, invalid
 
 Progress = Callable[[int, int], None]
-"""Called with (bytes handed to the wire, bytes in all); runs on the event loop."""
+"""Called on the event loop with the bytes passed to the transport and the total bytes."""
 
 CHUNK_BYTES = 1 << 20
 _SILENCE_SECONDS = 0.1
 
 
 class FileBody:
-    """A file as an upload's body; each call of the object reads it from the start.
+    """An upload body that reads a file. Each call starts again at `offset_bytes`.
 
-    Construction does blocking IO: make it with asyncio.to_thread.
+    The constructor does blocking I/O, so run it with asyncio.to_thread.
 
-    :raises BlixardError: INVALID_ARGUMENT where `path` is no readable regular file.
+    :raises BlixardError: INVALID_ARGUMENT if `path` is not a readable regular file.
     """
 
     def __init__(self, path: Path, progress: Progress | None = None) -> None:
@@ -37,12 +37,12 @@ class FileBody:
             status = os.fstat(file.fileno())
         self.size_bytes, self.mode = status.st_size, stat.S_IMODE(status.st_mode)
         self.offset_bytes = 0
-        """Where it is read from."""
+        """The offset at which reading starts."""
 
     async def begins_with(
         self, count: int, sha256: str, on_step: Callable[[str, int, int], None] | None = None
     ) -> bool:
-        """Whether the file's first `count` bytes, one at least, have this hash."""
+        """Return whether the file's first `count` bytes have this hash. False if `count` is 0."""
         if not 0 < count <= self.size_bytes:
             return False
         digest, left = hashlib.sha256(), count
@@ -60,14 +60,14 @@ class FileBody:
         return digest.hexdigest() == sha256
 
     async def __call__(self) -> AsyncIterator[bytes]:
-        """The file's bytes in order, from `offset_bytes` to `size_bytes`.
+        """Yield the file's bytes from `offset_bytes` to `size_bytes`.
 
-        :raises BlixardError: INVALID_ARGUMENT where it can no longer be read,
-            FAILED_PRECONDITION where its length changed.
+        :raises BlixardError: INVALID_ARGUMENT if the file has become unreadable,
+            FAILED_PRECONDITION if its size has changed.
         """
         loop = asyncio.get_running_loop()
-        # One thread does everything in order, so that a cancelled read is over before the
-        # file is closed and its descriptor can become somebody else's.
+        # One thread performs all reads and the close in order. A cancelled read therefore finishes
+        # before the descriptor is closed and possibly reused.
         file = await asyncio.to_thread(self._open)
         reader = ThreadPoolExecutor(1, thread_name_prefix="upload")
         try:
@@ -116,7 +116,7 @@ class FileBody:
 
 
 class StreamBody:
-    """What an open file gives until its end, such as a pipe; it can be sent once."""
+    """An upload body that reads an open file, such as a pipe, to its end. It can be sent once."""
 
     def __init__(self, file: BinaryIO, progress: Progress | None = None) -> None:
         self._fd = file.fileno()
@@ -124,10 +124,10 @@ class StreamBody:
         self._done = 0
 
     async def __call__(self) -> AsyncIterator[bytes]:
-        """Its bytes in order.
+        """Yield the input's bytes.
 
-        :raises BlixardError: FAILED_PRECONDITION where some are spent on an attempt that failed;
-            INVALID_ARGUMENT where it cannot be read.
+        :raises BlixardError: FAILED_PRECONDITION if a failed attempt has already consumed some
+            input; INVALID_ARGUMENT if the input is unreadable.
         """
         if self._done:
             raise BlixardError(
@@ -141,7 +141,7 @@ class StreamBody:
                     self._progress(self._done, 0)
 
     def _read(self) -> bytes | None:
-        """None where nothing came for a moment: a silent writer must not hold up a cancellation."""
+        """Read a chunk, or return None after a short wait so that idle input can be cancelled."""
         try:
             if not select.select([self._fd], [], [], _SILENCE_SECONDS)[0]:
                 return None

@@ -1,1 +1,4 @@
-"""The calls of AsyncClient, in groups: every public method as a typed coroutine."""
+"""The methods of AsyncClient, as one mixin class per subject.
+
+Start with `blixard.client.calls.base`, which sends requests, and `blixard.client.calls.vms`.
+"""

@@ -1,4 +1,4 @@
-"""Who may do what, and how much: tokens, policies and quotas."""
+"""Client methods for API tokens, authorization policies and quotas."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.security import tokens
 
 
 class AccessCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for tokens, policies and quotas."""
 
     async def create_token(
         self,
@@ -25,11 +25,11 @@ class AccessCalls(Calls):
         tenants: Sequence[str] = (),
         delegated: bool = False,
     ) -> str:
-        """Create an API token and return its text, which nobody can show again.
+        """Create an API token and return its text, which cannot be retrieved later.
 
-        The secret is drawn here; only its hash is sent. `ttl_seconds` 0 means no expiry. `tenants`
-        are those that it may act for; none: all. `delegated`: its role counts for their tokens and
-        their part of the audit log too.
+        The secret is generated locally, and only its hash is sent. `ttl_seconds` 0 means no expiry.
+        `tenants` are the tenants that the token may act for; empty means all. `delegated` extends
+        the role to those tenants' tokens and audit records.
         """
         text, stored = tokens.mint(secrets.token_bytes)
         request = r.CreateTokenRequest(
@@ -53,9 +53,10 @@ class AccessCalls(Calls):
         tenants: Sequence[str] = (),
         delegated: bool = False,
     ) -> bytes:
-        """Create a certificate that stands for a token: key and certificate in PEM.
+        """Create a client certificate to use instead of a token, and return its key and
+        certificate.
 
-        The key is drawn here and never sent.
+        Both are returned as PEM. The key is generated locally and never sent.
         """
         from blixard.security.caller_certificate import key_sha256  # noqa: PLC0415 - slow
         from blixard.security.certificate_request import new_request  # noqa: PLC0415
@@ -77,49 +78,55 @@ class AccessCalls(Calls):
         return key_pem(key) + reply.certificate.encode()
 
     async def tokens(self) -> tuple[Token, ...]:
-        """The tokens' records, revoked and expired ones among them."""
+        """List the API tokens, including revoked and expired tokens."""
         return (await self._ask(r.ListTokensRequest(), r.ListTokensReply)).tokens
 
     async def revoke_token(self, token_id: str) -> Token:
-        """Revoke a token by its id."""
+        """Revoke an API token by its ID."""
         reply = await self._ask(r.RevokeTokenRequest(id=token_id), r.TokenReply)
         return present(reply.token, "token")
 
     async def policies(self) -> tuple[Policy, ...]:
-        """The policies that calls are judged by: the default set first, then the operator's."""
+        """List the authorization policies: the built-in policies first, then the operator's."""
         return (await self._ask(g.ListPoliciesRequest(), g.ListPoliciesReply)).policies
 
     async def set_policy(self, name: str, text: str) -> g.PolicyReply:
-        """Keep policies (Cedar) under a name. :raises BlixardError: why they would not be taken."""
+        """Store Cedar policies under a name.
+
+        :raises BlixardError: with the reason, if the policies are rejected.
+        """
         return await self._ask(g.SetPolicyRequest(name=name, text=text), g.PolicyReply)
 
     async def delete_policy(self, name: str) -> None:
-        """Forget the policies of a name."""
+        """Delete the policies stored under a name."""
         await self._ask(g.DeletePolicyRequest(name=name), g.PolicyReply)
 
     async def check_policy(self, text: str) -> int:
-        """How many policies a text has. :raises BlixardError: why it would not be taken."""
+        """Validate Cedar policies without storing them, and return how many the text contains.
+
+        :raises BlixardError: with the reason, if the policies would be rejected.
+        """
         return (await self._ask(g.CheckPolicyRequest(text=text), g.CheckPolicyReply)).policies
 
     async def quotas(self) -> tuple[TenantQuota, ...]:
-        """The limits and the use of every tenant."""
+        """List the limits and usage of all tenants."""
         return (await self._ask(g.ListTenantQuotasRequest(), g.ListTenantQuotasReply)).quotas
 
     async def quota(self, tenant: str) -> TenantQuota:
-        """The limits and the use of one tenant."""
+        """Return the limits and usage of a tenant."""
         reply = await self._ask(g.GetTenantQuotaRequest(tenant=tenant), g.TenantQuotaReply)
         return present(reply.quota, "quota")
 
     async def set_quota(
         self, tenant: str, limits: Amounts, *, backup_limits: BackupAmounts | None = None
     ) -> g.TenantQuotaReply:
-        """Replace a tenant's limits; 0 means as much as there is.
+        """Replace a tenant's limits, where 0 means unlimited.
 
-        Without `backup_limits` the tenant's backup limits stay as they are.
+        Without `backup_limits`, the tenant's backup limits are unchanged.
         """
         request = g.SetTenantQuotaRequest(tenant, limits, backup_limits)
         return await self._ask(request, g.TenantQuotaReply)
 
     async def remove_quota(self, tenant: str) -> None:
-        """Let a tenant have as much as there is."""
+        """Remove a tenant's own quota, so that the default quota applies if there is one."""
         await self._ask(g.RemoveTenantQuotaRequest(tenant=tenant), g.TenantQuotaReply)

@@ -1,4 +1,4 @@
-"""What the groups of calls are made with: a request finds its method, a reply has its type."""
+"""Defines the base class of the client's mixins, which sends requests and checks reply types."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from blixard.schema.methods import METHODS, Method
 V = TypeVar("V", bound=Value)
 
 WAIT_GRACE = 10.0
-"""Seconds that the daemon has for its answer once a wait that was asked for is over."""
+"""Extra seconds that the daemon has to reply after a requested wait has expired."""
 
 _log = logging.getLogger("blixard.client")
 _BY_REQUEST = {method.request: method for method in METHODS}
 
 
 def log_warning(text: str) -> None:
-    """What becomes of a warning where a program does not say: a line of its log."""
+    """Log a warning from a reply. This is the default `on_warning` handler."""
     _log.warning("%s", text)
 
 
 class Calls:
-    """Calls of the method table over one `caller`.
+    """Makes calls from the method table through one `caller`.
 
-    :param timeout: seconds that a UNARY call may take unless it says otherwise.
-    :param on_warning: called with each warning that a reply has.
+    :param timeout: the default time limit of a UNARY call, in seconds.
+    :param on_warning: called with each warning in a reply.
     """
 
     def __init__(
@@ -48,7 +48,10 @@ class Calls:
         timeout_seconds: float | None = None,
         request_id: str = "",
     ) -> Value:
-        """Make any UNARY call of the method table; `timeout_seconds` None: the client's."""
+        """Make any UNARY call from the method table.
+
+        If `timeout_seconds` is None, the client's timeout applies.
+        """
         reply = await self._caller.unary(
             method,
             request,
@@ -66,7 +69,9 @@ class Calls:
         request_id: str = "",
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """Make any SERVER_STREAM or, with `inputs`, BIDIRECTIONAL call of the method table."""
+        """Make any SERVER_STREAM call from the method table, or a BIDIRECTIONAL call with
+        `inputs`.
+        """
         return self._caller.stream(
             method, request, timeout_seconds=timeout_seconds, request_id=request_id, inputs=inputs
         )
@@ -76,7 +81,7 @@ class Calls:
         return _typed(await self.call(method, request, timeout_seconds=within), reply)
 
     async def _send(self, request: Value, reply: type[V], body: Body) -> V:
-        """An upload: it may take as long as it takes."""
+        """Make an UPLOAD call, which has no time limit."""
         method = _BY_REQUEST[type(request)]
         return _typed(self._heard(await self._caller.unary(method, request, body=body)), reply)
 
@@ -95,7 +100,10 @@ class Calls:
 
 
 def present(value: V | None, what: str) -> V:
-    """A part that every reply has. :raises BlixardError: INTERNAL where it is missing."""
+    """Return a required field of a reply.
+
+    :raises BlixardError: INTERNAL if the field is missing.
+    """
     if value is None:
         raise BlixardError(Code.INTERNAL, f"the daemon's reply has no {what}")
     return value

@@ -1,4 +1,4 @@
-"""The cluster as a whole: its state, its audit log, its backup."""
+"""Client methods for cluster status, cluster-wide settings, the audit log and state backups."""
 
 from __future__ import annotations
 
@@ -18,40 +18,41 @@ from blixard.state.backup import data_of
 
 
 class ClusterCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for the cluster as a whole."""
 
     async def status(self) -> r.GetClusterStatusReply:
-        """The cluster: id, leader, nodes, counts, the CA's fingerprint."""
+        """Return the cluster's ID, leader, nodes, resource counts and CA fingerprint."""
         return await self._ask(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
 
     async def health(self) -> r.HealthCheckReply:
-        """Whether the daemon serves, and why not."""
+        """Return whether the daemon is healthy and, if it is not, the reason."""
         return await self._ask(r.HealthCheckRequest(), r.HealthCheckReply)
 
     async def nodes(self) -> r.ListNodesReply:
-        """The cluster's nodes."""
+        """List the cluster's nodes."""
         return await self._ask(r.ListNodesRequest(), r.ListNodesReply)
 
     async def platform(self) -> r.PlatformReply:
-        """What machine and CPU new VMs get, and what the members could give them."""
+        """Return the CPU baseline and machine type for new VMs, and what each node supports."""
         return await self._ask(r.GetPlatformRequest(), r.PlatformReply)
 
     async def raise_platform(self, *, dry_run: bool = False) -> r.PlatformReply:
-        """Have new VMs get the newest machine and CPU that all members have.
+        """Raise the baseline for new VMs to the newest CPU and machine type that all nodes support.
 
-        :raises BlixardError: FAILED_PRECONDITION where they have none in common.
+        :raises BlixardError: FAILED_PRECONDITION if the nodes have none in common.
         """
         return await self._ask(r.RaisePlatformRequest(dry_run=dry_run), r.PlatformReply)
 
     async def placement_rules(self) -> r.PlacementRulesReply:
-        """How full nodes may be, and which of them gets a VM."""
+        """Return the cluster's overcommit limits and placement strategy."""
         return await self._ask(r.GetPlacementRulesRequest(), r.PlacementRulesReply)
 
     async def set_placement_rules(
         self, rules: PlacementRules, update_mask: Sequence[str]
     ) -> r.PlacementRulesReply:
-        """Change the rules that `update_mask` names. Who sets a limit enforces it, unless
-        `enforced` is named as well.
+        """Change the placement rules that `update_mask` names.
+
+        Setting a limit also turns enforcement on, unless `update_mask` names `enforced` too.
         """
         request = r.SetPlacementRulesRequest(rules=rules, update_mask=tuple(update_mask))
         return await self._ask(request, r.PlacementRulesReply)
@@ -68,10 +69,11 @@ class ClusterCalls(Calls):
         result: str = "",
         from_index: int = 0,
     ) -> AsyncGenerator[AuditEvent, None]:
-        """The audit records of the cluster that pass every filter, by time.
+        """Stream the cluster's audit records that match all filters, in time order.
 
-        Times are Unix times. A record whose method is ``unread`` names a node that did not answer:
-        what that denied is missing. With `from_index`: only changes, from that log entry on.
+        Times are Unix time in milliseconds. A record with method ``unread`` names a node that did
+        not respond, whose denied calls are therefore missing. With `from_index`, only changes are
+        returned, starting at that Raft log index.
         """
         request = r.ListAuditEventsRequest(
             since_ms=since_ms,
@@ -88,15 +90,15 @@ class ClusterCalls(Calls):
                 yield present(item.event, "event")
 
     async def verify_audit(self) -> r.VerifyAuditReply:
-        """Whether the audit log of the node that is called is whole, and where it is not."""
+        """Verify the audit log of the connected node, and report the first broken record."""
         return await self._ask(r.VerifyAuditRequest(), r.VerifyAuditReply)
 
     async def backup_state(self, path: Path, *, overwrite: bool = False) -> int:
-        """Write the cluster's replicated state to a file, which appears whole or not at all.
+        """Back up the cluster's replicated state to a local file, and return the file's size.
 
-        Returns its size. Images and disks are not in it.
+        The file is created atomically. It does not contain images or disks.
 
-        :raises BlixardError: as FileTarget.
+        :raises BlixardError: as for `blixard.client.download.FileTarget`.
         """
         target = await in_thread(lambda: FileTarget(path, overwrite=overwrite, mode=0o600))
         try:

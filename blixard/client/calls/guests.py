@@ -1,4 +1,4 @@
-"""What goes on with a guest: console, display, programs and files."""
+"""Client methods for guest access: console, display, command execution and file copy."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from blixard.model.base import Value
 
 
 def _ignore(node: str) -> None:
-    """Who reads what a guest prints need not know where it runs."""
+    """Ignore a migration notice. This is the default `on_move` handler."""
 
 
 class GuestCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for guest access."""
 
     async def console(
         self,
@@ -36,16 +36,17 @@ class GuestCalls(Calls):
         tail_bytes: int = 0,
         on_move: Callable[[str], None] = _ignore,
     ) -> AsyncGenerator[bytes, None]:
-        """A VM's serial log in pieces; `follow` goes on until the iterator is closed.
+        """Stream a VM's serial console log.
 
-        It goes on where the VM goes; `on_move` is told the name of each new node.
+        With `follow`, the stream continues until the iterator is closed. It follows the VM through
+        migrations, and calls `on_move` with the name of each new node.
         """
         request = r.ReadVmConsoleRequest(name=name, follow=follow, tail_bytes=tail_bytes)
         async with aclosing(self._items(request, r.ConsoleChunk)) as chunks:
             async for chunk in chunks:
                 if chunk.moved_to:
                     on_move(chunk.moved_to)
-                elif chunk.data:  # a quiet stream says that it lives
+                elif chunk.data:  # an idle stream sends empty keepalive items
                     yield chunk.data
 
     async def open_console(
@@ -56,11 +57,11 @@ class GuestCalls(Calls):
         force: bool = False,
         on_move: Callable[[str], None] = _ignore,
     ) -> AsyncGenerator[bytes, None]:
-        """What a VM's guest prints from now on, while it gets what is `typed`.
+        """Attach to a VM's serial console: send the `typed` input and stream the guest's output.
 
-        Ends when the guest is off; closing the iterator hangs up. The end of `typed` does not.
-        `force` takes the console over from another session. It goes on where the guest goes;
-        `on_move` is told the name of each new node.
+        The stream ends when the guest stops. Closing the iterator disconnects; the end of `typed`
+        does not. `force` takes the console over from another session. The session follows the VM
+        through migrations, and calls `on_move` with the name of each new node.
         """
         request = r.ConsoleInput(name=name, force=force)
         async with aclosing(self._items(request, r.ConsoleChunk, inputs=_inputs(typed))) as chunks:
@@ -73,10 +74,12 @@ class GuestCalls(Calls):
     async def open_display(
         self, name: str, sent: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        """What a VM's display says in RFB, while it gets what is `sent`.
+        """Connect to a VM's VNC display: send the RFB data in `sent` and stream the server's data.
 
-        Ends when the display hangs up; closing the iterator hangs up. The end of `sent` does not.
-        CONFLICT where the VM has moved: a viewer has to begin anew there.
+        The stream ends when the display disconnects. Closing the iterator disconnects; the end of
+        `sent` does not.
+
+        :raises BlixardError: CONFLICT if the VM has migrated; the viewer must then reconnect.
         """
         request = r.DisplayInput(name=name)
         async with aclosing(self._items(request, r.DisplayChunk, inputs=_seen(sent))) as chunks:
@@ -92,9 +95,10 @@ class GuestCalls(Calls):
         environment: Mapping[str, str] | None = None,
         timeout_seconds: int = 0,
     ) -> AsyncGenerator[r.ExecInVmReply, None]:
-        """Run a program in a guest: what it prints, and how it ended as the last item.
+        """Run a program in a guest, and stream its output followed by its exit status.
 
-        Closing the iterator kills it. `timeout_seconds` 0 means the daemon's default, a minute.
+        Closing the iterator kills the program. `timeout_seconds` 0 uses the daemon's default of one
+        minute.
         """
         request = r.ExecInVmRequest(
             name=name,
@@ -114,9 +118,11 @@ class GuestCalls(Calls):
         mode: int | None = None,
         progress: Progress | None = None,
     ) -> r.CopyToVmReply:
-        """Put a local file into a guest, where it appears whole; `mode` None: the file's own.
+        """Copy a local file into a guest.
 
-        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read.
+        The file is created atomically. If `mode` is None, it gets the local file's mode.
+
+        :raises BlixardError: INVALID_ARGUMENT for field ``path`` if the local file is unreadable.
         """
         body = await asyncio.to_thread(FileBody, Path(source), progress)
         request = r.CopyToVmRequest(
@@ -136,10 +142,12 @@ class GuestCalls(Calls):
         overwrite: bool = False,
         progress: Progress | None = None,
     ) -> r.CopyFromVmReply:
-        """Write a file of a guest to a local one, which appears only when its hash is right.
+        """Copy a file from a guest to a local file.
 
-        :raises BlixardError: field ``path``: INVALID_ARGUMENT where it cannot be written,
-            ALREADY_EXISTS where it is there.
+        The local file appears only after its hash is verified.
+
+        :raises BlixardError: for field ``path``: INVALID_ARGUMENT if the local file cannot be
+            written, ALREADY_EXISTS if it exists.
         """
         items = self._items(r.CopyFromVmRequest(name=name, path=path), r.CopyFromVmReply)
         async with aclosing(items):
@@ -153,9 +161,9 @@ class GuestCalls(Calls):
         *,
         progress: Progress | None = None,
     ) -> directories.DirectoryCopy:
-        """Make a directory of a guest have what a local one has; what else is in it stays.
+        """Copy a local directory's contents into a guest's directory, keeping other files there.
 
-        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read.
+        :raises BlixardError: INVALID_ARGUMENT for field ``path`` if the source is unreadable.
         """
         place = Path(await in_thread(tempfile.mkdtemp, undo=shutil.rmtree))
         try:
@@ -176,12 +184,12 @@ class GuestCalls(Calls):
         *,
         progress: Progress | None = None,
     ) -> directories.DirectoryCopy:
-        """Make a local directory have what one of a guest has; what else is in it stays.
+        """Copy the contents of a guest's directory into a local directory, keeping other files.
 
-        Nothing is written outside it, and links that could lead out of it are left out.
+        Nothing is written outside `target`, and links that could lead outside it are skipped.
 
-        :raises BlixardError: as `directories.unpack`; INVALID_ARGUMENT with field ``directory``
-            where `path` is none.
+        :raises BlixardError: as for `blixard.client.directories.unpack`; INVALID_ARGUMENT for field
+            ``directory`` if `path` is not a directory.
         """
         local = Path(target)
         place = await in_thread(lambda: directories.workplace(local), undo=shutil.rmtree)

@@ -1,4 +1,4 @@
-"""Copies of images: where they are to be, where they are, and those on their way."""
+"""Client methods for image replicas: placement, listing and transfers."""
 
 from __future__ import annotations
 
@@ -10,49 +10,54 @@ from blixard.model.image import ImageRules
 
 
 class ImageCopyCalls(Calls):
-    """A group of AsyncClient's calls.
+    """AsyncClient's methods for image replicas.
 
-    `on` are nodes by name, by a label as ``KEY=VALUE``, or ``*`` for all.
+    `on` selects nodes by name, by a label as ``KEY=VALUE``, or with ``*`` for all.
     """
 
     async def prefetch_image(
         self, name: str, version: str, on: Sequence[str] = (), *, cancel: bool = False
     ) -> r.ImageReply:
-        """Have nodes fetch an image; `cancel` takes such orders back, all of them without `on`."""
+        """Fetch an image to nodes in advance.
+
+        `cancel` withdraws the prefetch requests for `on`, or all of them if `on` is empty.
+        """
         request = r.PrefetchVmImageRequest(name=name, version=version, on=tuple(on), cancel=cancel)
         return await self._ask(request, r.ImageReply)
 
     async def pin_image(self, name: str, version: str, on: Sequence[str]) -> r.ImageReply:
-        """Have nodes fetch an image and keep it."""
+        """Pin an image to nodes, which fetch it and keep it until it is unpinned."""
         request = r.PinVmImageRequest(name=name, version=version, on=tuple(on))
         return await self._ask(request, r.ImageReply)
 
     async def unpin_image(self, name: str, version: str, on: Sequence[str] = ()) -> r.ImageReply:
-        """Let go of pins, of all of them without `on`."""
+        """Remove an image's pins for `on`, or all of its pins if `on` is empty."""
         request = r.PinVmImageRequest(name=name, version=version, on=tuple(on), unpin=True)
         return await self._ask(request, r.ImageReply)
 
     async def replicate_image(self, name: str, version: str, replicas: int) -> r.ImageReply:
-        """Have so many copies at least; 0: as many as the rules say."""
+        """Set the minimum number of replicas of an image, where 0 uses the cluster's image
+        rules.
+        """
         request = r.ReplicateVmImageRequest(name=name, version=version, replicas=replicas)
         return await self._ask(request, r.ImageReply)
 
     async def drop_image_copy(self, name: str, version: str, *, node: str = "") -> r.ImageReply:
-        """Remove the copy of a node, or of the one that is asked.
+        """Remove an image's replica from `node`, by default the connected node.
 
-        :raises BlixardError: FAILED_PRECONDITION with what needs it.
+        :raises BlixardError: FAILED_PRECONDITION, with the reason, if the replica is still needed.
         """
         request = r.DropVmImageCopyRequest(name=name, version=version, node=node)
         return await self._ask(request, r.ImageReply)
 
     async def image_copies(self, *, node: str = "") -> r.ListVmImageCopiesReply:
-        """What a node has in its store, or the one that is asked."""
+        """List the image replicas on `node`, by default the connected node."""
         return await self._ask(r.ListVmImageCopiesRequest(node=node), r.ListVmImageCopiesReply)
 
     async def image_transfers(
         self, name: str = "", *, version: str = "", node: str = ""
     ) -> r.ImageTransfersReply:
-        """Images on their way to nodes, and those due there."""
+        """List the active and pending image transfers."""
         request = r.ListImageTransfersRequest(name=name, version=version, node=node)
         return await self._ask(request, r.ImageTransfersReply)
 
@@ -65,10 +70,11 @@ class ImageCopyCalls(Calls):
         until_done: bool = False,
         timeout_seconds: int = 0,
     ) -> AsyncGenerator[r.ImageTransfersReply, None]:
-        """As `image_transfers`, again whenever something has changed.
+        """Stream the list of image transfers each time it changes.
 
-        `until_done` ends it when nothing is due any more, or a transfer fails; `timeout_seconds`
-        in any case. What is due in the last item has not come.
+        With `until_done`, the stream ends when no transfer is pending or a transfer fails. It
+        always ends after `timeout_seconds`, unless that is 0. Transfers that are pending in the
+        last item did not complete.
         """
         request = r.WatchImageTransfersRequest(
             name=name,
@@ -80,18 +86,21 @@ class ImageCopyCalls(Calls):
         return self._items(request, r.ImageTransfersReply)
 
     async def cancel_image_transfer(self, name: str, version: str, *, node: str = "") -> bool:
-        """End the transfer to a node, or to the one that is asked; False where there is none."""
+        """Cancel an image's transfer to `node`, by default the connected node.
+
+        Return False if there is no such transfer.
+        """
         request = r.CancelImageTransferRequest(name=name, version=version, node=node)
         return (await self._ask(request, r.CancelImageTransferReply)).changed
 
     async def image_rules(self) -> ImageRules:
-        """How the cluster keeps copies of images."""
+        """Return the cluster's rules for image replicas."""
         reply = await self._ask(r.GetImageRulesRequest(), r.ImageRulesReply)
         return present(reply.rules, "rules")
 
     async def set_image_rules(
         self, rules: ImageRules, update_mask: Sequence[str]
     ) -> r.ImageRulesReply:
-        """Change the rules that `update_mask` names."""
+        """Change the image rules that `update_mask` names."""
         request = r.SetImageRulesRequest(rules=rules, update_mask=tuple(update_mask))
         return await self._ask(request, r.ImageRulesReply)

@@ -1,4 +1,4 @@
-"""How images come in: by upload, from a file of the node, from a URL."""
+"""Client methods that import images: by upload, from a file on the node, or from a URL."""
 
 from __future__ import annotations
 
@@ -21,16 +21,17 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import RESUMED_BYTES_MIN, Image, ImageFormat
 
 OnStep = Callable[[str, int, int], None]
-"""Called with what the node does to a file that it has, and the bytes done and in all."""
+"""Called with the node's current processing step, the bytes done, and the total bytes."""
 
 ASK_SECONDS = 0.5
 _BEGINNINGS = 3
 
 
 class ImageImportCalls(Calls):
-    """A group of AsyncClient's calls.
+    """AsyncClient's methods for importing images.
 
-    Their `sha256` and `checksum` are the source's, in any form of `blixard.model.checksums`.
+    `sha256` and `checksum` apply to the source file, in any form that `blixard.model.checksums`
+    accepts.
     """
 
     async def upload_image(
@@ -47,11 +48,11 @@ class ImageImportCalls(Calls):
         on_step: OnStep | None = None,
         tenant: str = "",
     ) -> r.ImageReply:
-        """Send a local file to the cluster's store, or what an open one gives, such as a pipe.
+        """Upload an image from a local path, or from an open file such as a pipe.
 
-        What an interrupted upload of a path has left on the node is not sent again.
+        An interrupted upload of a path resumes from the data that the node has kept.
 
-        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read.
+        :raises BlixardError: INVALID_ARGUMENT for field ``path`` if the file is unreadable.
         """
         file_name = Path(path).name if isinstance(path, str | os.PathLike) else ""
         sha256, checksum = _fields(sha256, checksum, file_name)
@@ -69,20 +70,20 @@ class ImageImportCalls(Calls):
         body = await asyncio.to_thread(FileBody, Path(path), progress)
         request = replace(request, size_bytes=body.size_bytes)
         for _ in range(_BEGINNINGS if body.size_bytes > RESUMED_BYTES_MIN else 0):
-            if (here := await self._upload_there(name, version)) is None:
+            if (upload := await self._upload_there(name, version)) is None:
                 break
-            goes_on = await body.begins_with(here.kept_bytes, here.kept_sha256, on_step)
-            body.offset_bytes = here.kept_bytes if goes_on else 0
+            resumes = await body.begins_with(upload.kept_bytes, upload.kept_sha256, on_step)
+            body.offset_bytes = upload.kept_bytes if resumes else 0
             rest = replace(
                 request,
                 resumable=True,
                 offset_bytes=body.offset_bytes,
-                offset_sha256=here.kept_sha256 if goes_on else "",
+                offset_sha256=upload.kept_sha256 if resumes else "",
             )
             try:
                 return await self._upload(rest, body, on_step)
             except BlixardError as error:
-                if error.field != "offset_bytes":  # else it has more by now, or is another node
+                if error.field != "offset_bytes":  # retry if the offset or the node has changed
                     raise
         body.offset_bytes = 0
         return await self._upload(request, body, on_step)
@@ -99,7 +100,10 @@ class ImageImportCalls(Calls):
         metadata: Mapping[str, str] | None = None,
         tenant: str = "",
     ) -> AsyncGenerator[r.ImportProgress, None]:
-        """Import a file that lies on the node; the last item has the image."""
+        """Import an image from a file on the node, and stream the progress.
+
+        The last item has the image.
+        """
         request = r.ShareVmImageRequest(
             name=name,
             version=version,
@@ -127,10 +131,12 @@ class ImageImportCalls(Calls):
         password: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> AsyncGenerator[r.ImportProgress, None]:
-        """Have the node import an http, https or sftp URL; the last item has the image.
+        """Import an image that the node downloads from an http, https or sftp URL.
 
-        :param checksum: may also be the https address of a list, which the node reads.
-        :param username: with `password` and `headers`, for the URL's own server alone.
+        The method streams the progress, and the last item has the image.
+
+        :param checksum: may also be the https URL of a checksum list, which the node downloads.
+        :param username: sent, with `password` and `headers`, only to the URL's own server.
         """
         request = r.FetchVmImageRequest(
             name=name,
@@ -171,12 +177,12 @@ class ImageImportCalls(Calls):
             await sent.wait()
             while on_step is not None:
                 await asyncio.sleep(ASK_SECONDS)
-                if (here := await self._upload_there(request.name, request.version)) is None:
+                if (upload := await self._upload_there(request.name, request.version)) is None:
                     return
-                if here.step:
-                    on_step(here.step, here.done_bytes, here.total_bytes)
+                if upload.step:
+                    on_step(upload.step, upload.done_bytes, upload.total_bytes)
 
-        # What goes wrong with the node, the upload hears of.
+        # Ignore polling errors: the upload itself reports any problem with the node.
         asking = spawn(ask(), name="ask how far an upload is", on_failure=lambda _: None)
         try:
             reply = await self._send(request, r.ImageReply, to_its_end)
@@ -187,7 +193,7 @@ class ImageImportCalls(Calls):
         return reply
 
     async def _upload_there(self, name: str, version: str) -> r.GetVmImageUploadReply | None:
-        """What the node has of an upload; None where it does not say, as an older one."""
+        """Return the node's state of an upload, or None if it gives none (an older daemon)."""
         try:
             request = r.GetVmImageUploadRequest(name=name, version=version)
             return await self._ask(request, r.GetVmImageUploadReply)
@@ -198,7 +204,7 @@ class ImageImportCalls(Calls):
 
 
 def _fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
-    """`sha256` and `checksum` for a request: a SHA-256 goes where every daemon reads it."""
+    """Return the request's `sha256` and `checksum`. Older daemons read only `sha256`."""
     first = checksums.parse(sha256, file_name, "sha256")
     if checksums.is_url(checksum):
         return first.sha256 or first.sha512, checksum
@@ -209,7 +215,7 @@ def _fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
 
 
 def _check_checked(image: Image | None, checksum: str) -> None:
-    """Over gRPC an older daemon passes over what it does not know."""
+    """Raise an error if an older daemon ignored a SHA-512, as gRPC drops unknown fields."""
     if image is not None and image.source is None and len(checksum) == 128 and checksum.isalnum():
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -1,4 +1,4 @@
-"""Images: their way out to a file, and their records."""
+"""Client methods that list, verify, export and delete images."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ from blixard.model.image import Image
 
 
 class ImageCalls(ImageImportCalls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for images."""
 
     def verify_image(self, name: str, version: str) -> AsyncGenerator[r.VerifyProgress, None]:
-        """Have the node hash its file of an image again; the last item says what is wrong."""
+        """Verify an image by rehashing the node's file, and stream the progress.
+
+        The last item describes any damage.
+        """
         request = r.VerifyVmImageRequest(name=name, version=version)
         return self._items(request, r.VerifyProgress)
 
@@ -34,10 +37,12 @@ class ImageCalls(ImageImportCalls):
         overwrite: bool = False,
         progress: Progress | None = None,
     ) -> Image:
-        """Write an image to a local file, which appears only when its hash is right.
+        """Export an image to a local file.
 
-        :raises BlixardError: field ``path``: INVALID_ARGUMENT where it cannot be written,
-            ALREADY_EXISTS where it is there; INTERNAL for another content than the record's.
+        The file appears only after its hash is verified.
+
+        :raises BlixardError: for field ``path``: INVALID_ARGUMENT if the file cannot be written,
+            ALREADY_EXISTS if it exists. INTERNAL if the content does not match the image's record.
         """
         image = await self.image(name, version=version)
         target = await in_thread(
@@ -68,7 +73,9 @@ class ImageCalls(ImageImportCalls):
         dry_run: bool = False,
         tenant: str = "",
     ) -> r.ApplyVmImageReply:
-        """Make an image's record be as declared, or say that its content is needed first."""
+        """Bring an image's record to the declared state, or report that its content is needed
+        first.
+        """
         request = r.ApplyVmImageRequest(
             name=name,
             version=version,
@@ -83,13 +90,16 @@ class ImageCalls(ImageImportCalls):
         return await self._ask(request, r.ApplyVmImageReply)
 
     async def images(self, *, name: str = "", tenant: str = "") -> tuple[Image, ...]:
-        """The images of that name, or all."""
+        """List all images, or the versions of the image `name`."""
         return (
             await self._ask(r.ListVmImagesRequest(name=name, tenant=tenant), r.ListVmImagesReply)
         ).images
 
     async def image(self, name: str, *, version: str = "", sha256: str = "") -> Image:
-        """One image; without a version, the newest. :raises BlixardError: NOT_FOUND."""
+        """Return an image, by default its newest version.
+
+        :raises BlixardError: NOT_FOUND.
+        """
         request = r.GetVmImageRequest(name=name, version=version, sha256=sha256)
         return present((await self._ask(request, r.ImageReply)).image, "image")
 

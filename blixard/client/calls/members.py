@@ -1,4 +1,4 @@
-"""The cluster's members: who they are, how others join, how they prove and reach each other."""
+"""Client methods for cluster membership, enrolment tokens, node certificates and transports."""
 
 from __future__ import annotations
 
@@ -13,50 +13,54 @@ from blixard.security import enrolment
 
 
 class MemberCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for cluster membership."""
 
     async def members(self) -> r.ListMembersReply:
-        """Who belongs to the cluster, who leads, and how far each member is."""
+        """List the cluster's members, with the leader and each member's Raft log lag."""
         return await self._ask(r.ListMembersRequest(), r.ListMembersReply)
 
     async def set_member_role(self, name: str, role: MemberRole) -> Member:
-        """Give a member a vote, or take it. It has it once it has caught up with the log."""
+        """Promote a member to voter, or demote it.
+
+        A promoted member gets its vote once it has caught up with the log.
+        """
         request = r.SetMemberRoleRequest(name=name, role=role)
         return present((await self._ask(request, r.MemberReply)).member, "member")
 
     async def remove_member(self, name: str, *, data_lost: bool = False) -> None:
-        """Make a member a stranger for ever.
+        """Remove a member from the cluster permanently.
 
-        `data_lost` gives up the VMs, volumes and images that it alone has.
+        `data_lost` accepts the loss of the VMs, volumes and images that only this member has.
         """
         await self._ask(r.RemoveMemberRequest(name=name, data_lost=data_lost), r.MemberReply)
 
     async def transfer_leadership(self, name: str) -> Member:
-        """Have another voter lead; returns when it does."""
+        """Transfer Raft leadership to another voter, and wait until that voter is the leader."""
         request = r.TransferLeadershipRequest(name=name)
         return present((await self._ask(request, r.MemberReply)).member, "member")
 
     async def enter_cluster(
         self, addresses: Sequence[str], enrolment_token: str
     ) -> r.EnterClusterReply:
-        """Have the node that is asked leave its own, empty cluster and join that of the members at
-        `addresses` (``HOST:PORT``). It starts anew afterwards.
+        """Make the connected node leave its own empty cluster and join another cluster.
+
+        `addresses` are ``HOST:PORT`` of that cluster's members. The node restarts afterwards.
         """
         request = r.EnterClusterRequest(addresses=tuple(addresses), enrolment_token=enrolment_token)
         return await self._ask(request, r.EnterClusterReply)
 
     async def leave_cluster(self, *, removed: bool = False, data_lost: bool = False) -> None:
-        """Have the node that is asked, which its cluster has removed, begin one of its own."""
+        """Make the connected node start a new cluster, after its former cluster removed it."""
         request = r.LeaveClusterRequest(removed=removed, data_lost=data_lost)
         await self._ask(request, r.LeaveClusterReply)
 
     async def create_enrolment(
         self, *, role: MemberRole | None = None, uses: int = 0, ttl_seconds: int = 0
     ) -> tuple[str, Enrolment]:
-        """Create an enrolment token: its text, which nobody can show again, and its record.
+        """Create an enrolment token, and return its text and its record.
 
-        As with API tokens the secret is drawn here. What is left out is as in
-        `CreateEnrolmentRequest`.
+        The text cannot be retrieved later, because the secret is generated locally. See
+        `CreateEnrolmentRequest` for the defaults.
         """
         cluster = await self._ask(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
         text, stored = enrolment.mint(secrets.token_bytes, cluster.ca_sha256)
@@ -70,38 +74,42 @@ class MemberCalls(Calls):
         return text, present((await self._ask(request, r.EnrolmentReply)).enrolment, "enrolment")
 
     async def enrolments(self) -> tuple[Enrolment, ...]:
-        """The enrolment tokens' records, used up and revoked ones among them."""
+        """List the enrolment tokens, including used and revoked tokens."""
         return (await self._ask(r.ListEnrolmentsRequest(), r.ListEnrolmentsReply)).enrolments
 
     async def revoke_enrolment(self, token_id: str) -> Enrolment:
-        """Let nobody join by an enrolment token from now on."""
+        """Revoke an enrolment token, so that no more hosts can join with it."""
         reply = await self._ask(r.RevokeEnrolmentRequest(id=token_id), r.EnrolmentReply)
         return present(reply.enrolment, "enrolment")
 
     async def member_certificate(
         self, name: str = "", *, timeout_seconds: float | None = None
     ) -> r.MemberCertificateReply:
-        """The certificate that a member shows, and the CA's; without a name, of the node called."""
+        """Return the CA certificate and the certificate of a member, by default the connected
+        node.
+        """
         request = r.GetMemberCertificateRequest(name=name)
         return await self._ask(request, r.MemberCertificateReply, within=timeout_seconds)
 
     async def renew_certificate(self, name: str = "") -> r.MemberCertificateReply:
-        """Have a member, or the node called, show a new certificate from now on.
+        """Renew the certificate of a member, by default the connected node.
 
-        Connections that are open go on.
+        Open connections are not interrupted.
         """
         request = r.RenewMemberCertificateRequest(name=name)
         return await self._ask(request, r.MemberCertificateReply)
 
     async def locate_member(self, name: str, address: str) -> r.LocateMemberReply:
-        """Tell the node called where another member is now, ``HOST:PORT``.
+        """Give the connected node the new address (``HOST:PORT``) of another member.
 
-        For hosts that cannot find each other, since all have other addresses than before.
+        Use this when the members cannot find each other because all their addresses have changed.
         """
         request = r.LocateMemberRequest(name=name, address=address)
         return await self._ask(request, r.LocateMemberReply)
 
     async def transport_status(self, name: str = "") -> r.TransportStatusReply:
-        """How a member, or the node called, reaches the others: over what, and how well."""
+        """Return the transport settings and link health of a member, by default the connected
+        node.
+        """
         request = r.GetTransportStatusRequest(name=name)
         return await self._ask(request, r.TransportStatusReply)

@@ -1,4 +1,4 @@
-"""Nodes that take no VMs, that are emptied, and that get their VMs back."""
+"""Client methods that cordon, drain and rebalance nodes."""
 
 from __future__ import annotations
 
@@ -8,20 +8,23 @@ from blixard.model.operation import Unmovable
 
 
 class NodeCalls(Calls):
-    """A group of AsyncClient's calls.
+    """AsyncClient's methods for cordon, drain and rebalance.
 
-    What moves several VMs is an operation: `wait_operation` and `follow_operation` tell how far it
-    is, `cancel_operation` ends it.
+    A method that migrates several VMs starts an operation. Track the operation with
+    `wait_operation` or `follow_operation`, and cancel it with `cancel_operation`.
     """
 
     async def cordon_node(self, name: str, *, reason: str = "") -> r.NodeReply:
-        """Have a node take no new VMs, and start none. `reason` is for people."""
+        """Cordon a node, so that it accepts no new VMs and starts none.
+
+        `reason` is free text for operators.
+        """
         return await self._ask(r.CordonNodeRequest(name=name, reason=reason), r.NodeReply)
 
     async def uncordon_node(self, name: str) -> r.NodeReply:
-        """Have a node take VMs again, and start those that were shut down for it.
+        """Uncordon a node, and restart the VMs that its drain shut down.
 
-        A drain of it that is under way ends.
+        A drain of the node that is in progress ends.
         """
         return await self._ask(r.UncordonNodeRequest(name=name), r.NodeReply)
 
@@ -37,18 +40,18 @@ class NodeCalls(Calls):
         all_vms: bool = False,
         dry_run: bool = False,
     ) -> r.PlanReply:
-        """Cordon a node, and begin to move its guests elsewhere.
+        """Cordon a node, and start migrating its VMs to other nodes.
 
-        The reply has the operation that began, or that was under way already: then `changed` is
-        False. It has none where no guest is on there.
+        The reply has the new operation or, with `changed` False, the drain that was already in
+        progress. It has no operation if no guest is running on the node.
 
-        :param unmovable: what to do where a VM cannot move; REFUSE: nothing begins.
-        :param at_once: so many VMs move at a time; 0: as many as the nodes' settings allow.
-        :param deadline_seconds: it fails where it takes longer; 0: never.
-        :param force: move what had better not move as things are.
-        :param all_vms: those that are off go too.
-        :param dry_run: only say what would be done: the operation has no id then.
-        :raises BlixardError: FAILED_PRECONDITION, with each VM that cannot move.
+        :param unmovable: what to do with a VM that cannot migrate; REFUSE rejects the drain.
+        :param at_once: the number of concurrent migrations; 0 uses the nodes' settings.
+        :param deadline_seconds: the drain fails if it takes longer; 0 for no deadline.
+        :param force: migrate even if advisory checks fail.
+        :param all_vms: also migrate stopped VMs.
+        :param dry_run: only return the plan, as an operation without an ID.
+        :raises BlixardError: FAILED_PRECONDITION, listing each VM that cannot migrate.
         """
         request = r.DrainNodeRequest(
             name=name,
@@ -72,11 +75,14 @@ class NodeCalls(Calls):
         deadline_seconds: float = 0.0,
         dry_run: bool = False,
     ) -> r.PlanReply:
-        """Begin to bring VMs back to a node: those that were put on it by name, or with ALL also
-        those that its last drain moved away. The rest is as for `drain_node`.
+        """Start migrating VMs back to a node.
 
-        VMs that cannot come are named in the operation's notes, and stay where they are. Where the
-        node is cordoned that is refused, unless `uncordon` has it take VMs again first.
+        By default, these are the VMs whose home is the node. With `which` ALL, the VMs that its
+        last drain migrated away return too. VMs that cannot return are listed in the operation's
+        notes, and stay on their current node.
+
+        The call is rejected if the node is cordoned, unless `uncordon` is set. The other parameters
+        are as for `drain_node`.
         """
         request = r.ReturnVmsRequest(
             name=name,
@@ -96,11 +102,12 @@ class NodeCalls(Calls):
         deadline_seconds: float = 0.0,
         dry_run: bool = False,
     ) -> r.PlanReply:
-        """Begin to move a few VMs for the load of the nodes to be more even.
+        """Start migrating VMs to even out the load across the nodes.
 
-        The reply has no operation where that needs none. The rest is as for `drain_node`.
+        The reply has no operation if no migration is needed. The other parameters are as for
+        `drain_node`.
 
-        :param moves: so many VMs move at most; 0: as many as help.
+        :param moves: the maximum number of migrations; 0 allows as many as improve the balance.
         """
         request = r.BalanceClusterRequest(
             moves=moves, at_once=at_once, deadline_seconds=deadline_seconds, dry_run=dry_run

@@ -1,4 +1,4 @@
-"""Moves of VMs, and the operations that carry them out."""
+"""Client methods for VM migration and long-running operations."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.model.operation import Operation
 
 
 class OperationCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for migration and operations."""
 
     async def migrate_vm(
         self,
@@ -25,14 +25,14 @@ class OperationCalls(Calls):
         dry_run: bool = False,
         mib_per_second: int = 0,
     ) -> Operation:
-        """Begin to move a VM to the node `to`, or to the one where it fits best.
+        """Start migrating a VM to the node `to`, or to the node that the scheduler chooses.
 
-        :param live: refuse a VM that is off, which moves as it is otherwise.
-        :param offline: shut a guest that runs down for the move, and start it at the target.
-        :param force: move what had better not move as things are; the operation's notes say what
-            was overridden.
-        :param dry_run: only say what would be done: the operation has no id then.
-        :param mib_per_second: the most that it may take of the network; 0: as the nodes are set.
+        :param live: require a live migration. Without it, a stopped VM migrates offline.
+        :param offline: shut a running guest down for the migration, and restart it on the target.
+        :param force: migrate even if advisory checks fail. The operation's notes list the
+            overridden checks.
+        :param dry_run: only return the plan, as an operation without an ID.
+        :param mib_per_second: the bandwidth limit; 0 uses the nodes' settings.
         """
         request = r.MigrateVmRequest(
             vm_name=name,
@@ -48,18 +48,24 @@ class OperationCalls(Calls):
     async def operations(
         self, *, vm: str = "", node: str = "", running: bool = False, tenant: str = ""
     ) -> tuple[Operation, ...]:
-        """Those that match every filter, the newest first; `running`: that are not over."""
+        """List the operations that match all filters, newest first.
+
+        `running` excludes finished operations.
+        """
         request = r.ListOperationsRequest(vm_name=vm, node=node, running=running, tenant=tenant)
         return (await self._ask(request, r.ListOperationsReply)).operations
 
     async def operation(self, operation_id: str) -> Operation:
-        """One operation as it is now. :raises BlixardError: NOT_FOUND."""
+        """Return the current state of an operation.
+
+        :raises BlixardError: NOT_FOUND.
+        """
         return _operation_of(await self._ask(r.GetOperationRequest(id=operation_id), _REPLY))
 
     async def wait_operation(
         self, operation_id: str, *, timeout_seconds: float = 3600.0
     ) -> Operation:
-        """An operation when it is over, however that was.
+        """Wait until an operation has completed, failed or been cancelled, and return it.
 
         :raises BlixardError: DEADLINE_EXCEEDED.
         """
@@ -67,38 +73,41 @@ class OperationCalls(Calls):
         return _operation_of(await self._ask(request, _REPLY, within=timeout_seconds + WAIT_GRACE))
 
     async def follow_operation(self, operation_id: str) -> AsyncGenerator[Operation, None]:
-        """An operation as it is, and each time that it has come further, until it is over.
+        """Stream an operation's current state and each change, until the operation ends.
 
-        It goes on where the node that tells of it ends: the next one is asked.
+        If the reporting node becomes unavailable, the stream continues from the next endpoint.
         """
         last: Operation | None = None
         while True:
-            heard = False
+            received = False
             items = self._items(r.FollowOperationRequest(id=operation_id), _REPLY)
             try:
                 async with aclosing(items):
                     async for item in items:
-                        heard, now = True, _operation_of(item)
-                        if now != last:
-                            yield now
-                        last = now
+                        received, current = True, _operation_of(item)
+                        if current != last:
+                            yield current
+                        last = current
             except BlixardError as error:
-                if not heard or error.code is not Code.UNAVAILABLE:
+                if not received or error.code is not Code.UNAVAILABLE:
                     raise
             else:
                 return
 
     async def cancel_operation(self, operation_id: str) -> Operation:
-        """Order an operation's end; `wait_operation` tells when everything is as before.
+        """Request the cancellation of an operation.
 
-        :raises BlixardError: FAILED_PRECONDITION where it is too late, and where the VM is.
+        Use `wait_operation` to wait until it is rolled back.
+
+        :raises BlixardError: FAILED_PRECONDITION if it is too late; the message names the VM's
+            node.
         """
         return _operation_of(await self._ask(r.CancelOperationRequest(id=operation_id), _REPLY))
 
     async def resolve_operation(self, operation_id: str, *, host_is_off: bool) -> Operation:
-        """Let the target's copy of a VM go on, since the source's host is known to be off.
+        """Finish a migration whose source host is confirmed off, and resume the VM on the target.
 
-        If it is not, two copies of the VM run.
+        If the source host is still running, the VM will run twice (split brain).
         """
         request = r.ResolveOperationRequest(id=operation_id, host_is_off=host_is_off)
         return _operation_of(await self._ask(request, _REPLY))

@@ -1,4 +1,4 @@
-"""Schedules of backups."""
+"""Client methods for backup schedules."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from blixard.model import requests as r
 from blixard.model.schedule import BackupSchedule, BackupScheduleSpec
 
 PRUNE_SECONDS = 3600.0
-"""The store is searched for pieces that no backup needs any more."""
+"""Time limit for pruning, which scans the store for data that no backup needs any more."""
 
 
 class ScheduleCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for backup schedules."""
 
     async def set_backup_schedule(
         self,
@@ -23,29 +23,32 @@ class ScheduleCalls(Calls):
         tenant: str = "",
         dry_run: bool = False,
     ) -> r.BackupScheduleReply:
-        """Make a schedule, or change the one of that name: what `update_mask` names, or all."""
+        """Create a backup schedule, or update the schedule of that name.
+
+        An update changes the fields in `update_mask`, or all fields if it is empty.
+        """
         request = r.SetBackupScheduleRequest(
             spec=spec, update_mask=tuple(update_mask), tenant=tenant, dry_run=dry_run
         )
         return await self._ask(request, r.BackupScheduleReply)
 
     async def backup_schedule(self, name: str) -> BackupSchedule:
-        """A schedule, and how it last went for each of its VMs."""
+        """Return a backup schedule, with the result of its last run for each VM."""
         reply = await self._ask(r.GetBackupScheduleRequest(name=name), r.BackupScheduleReply)
         return present(reply.schedule, "schedule")
 
     async def backup_schedules(self, *, tenant: str = "") -> tuple[BackupSchedule, ...]:
-        """The schedules by name."""
+        """List the backup schedules, ordered by name."""
         request = r.ListBackupSchedulesRequest(tenant=tenant)
         return (await self._ask(request, r.ListBackupSchedulesReply)).schedules
 
     async def delete_backup_schedule(self, name: str) -> None:
-        """Forget a schedule. Its backups stay."""
+        """Delete a backup schedule, but keep its backups."""
         await self._ask(r.DeleteBackupScheduleRequest(name=name), r.BackupScheduleReply)
 
     async def prune_backup_schedule(
         self, name: str, *, node: str = "", dry_run: bool = False
     ) -> r.PruneBackupScheduleReply:
-        """Remove the backups that a schedule took and does not keep."""
+        """Delete the backups of a schedule that its retention rules do not keep."""
         request = r.PruneBackupScheduleRequest(name=name, node=node, dry_run=dry_run)
         return await self._ask(request, r.PruneBackupScheduleReply, within=PRUNE_SECONDS)

@@ -1,7 +1,8 @@
-"""Backups of VMs.
+"""Client methods for VM backups.
 
-`store` is a name of the nodes' setting backup.stores; it may be empty where there is only one.
-`node` opens the store; empty: that of the VM where it answers, else the one that is called.
+`store` is a name from the nodes' setting backup.stores, and may be empty if there is only one
+store. `node` is the node that opens the store. It defaults to the VM's node if that node is
+reachable, and otherwise to the connected node.
 """
 
 from __future__ import annotations
@@ -17,18 +18,18 @@ from blixard.model.vm_backup import VmBackup
 
 PAGE_SIZE = 1000
 FREEING_SECONDS = 24 * 3600.0
-"""To free room in a large store takes long."""
+"""Time limit for deleting backups. Freeing space in a large store is slow."""
 
 
 class VmBackupCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for VM backups."""
 
     async def backup_vm(
         self, name: str, *, store: str = "", full: bool = False, progress: Progress | None = None
     ) -> VmBackup:
-        """Back a VM up, whether it runs or not; returns when the backup is whole.
+        """Back up a running or stopped VM, and wait until the backup is complete.
 
-        `full` reads all of its disks, and not only what changed since its last backup.
+        `full` reads all blocks of the disks, instead of only the changes since the last backup.
         """
         request, backup = r.BackupVmRequest(name=name, store=store, full=full), None
         async with aclosing(self._items(request, r.BackupVmProgress)) as items:
@@ -41,7 +42,7 @@ class VmBackupCalls(Calls):
     async def vm_backups(
         self, name: str = "", *, store: str = "", node: str = "", tenant: str = ""
     ) -> tuple[VmBackup, ...]:
-        """The backups of a VM, which may be gone, or of all; oldest first."""
+        """List the backups of an existing or deleted VM, or of all VMs, oldest first."""
         found: list[VmBackup] = []
         token = ""
         while True:
@@ -54,9 +55,9 @@ class VmBackupCalls(Calls):
     async def verify_vm_backups(
         self, name: str = "", backups: Sequence[str] = (), *, store: str = "", node: str = ""
     ) -> AsyncGenerator[r.VerifyVmBackupsProgress, None]:
-        """Read the backups with these ids, or all of a VM, or all.
+        """Verify the given backups, all backups of a VM, or all backups, and stream the results.
 
-        An item with `backup` is the verdict on that one: `problem` is empty where it is whole.
+        An item with `backup` is the result for that backup; its `problem` is empty if it is intact.
         """
         request = r.VerifyVmBackupsRequest(name, tuple(backups), store, node)
         async with aclosing(self._items(request, r.VerifyVmBackupsProgress)) as items:
@@ -66,7 +67,10 @@ class VmBackupCalls(Calls):
     async def delete_vm_backups(
         self, backups: Sequence[str] = (), *, name: str = "", store: str = "", node: str = ""
     ) -> r.DeleteVmBackupsReply:
-        """Delete those with these ids that are there, and free the room that no backup needs."""
+        """Delete backups by ID, and free the space that no backup needs.
+
+        IDs that do not exist are ignored.
+        """
         request = r.DeleteVmBackupsRequest(name, tuple(backups), store, node)
         return await self._ask(request, r.DeleteVmBackupsReply, within=FREEING_SECONDS)
 
@@ -92,16 +96,17 @@ class VmBackupCalls(Calls):
         progress: Progress | None = None,
         on_backup: Callable[[str], None] | None = None,
     ) -> Vm:
-        """Make a VM from a backup of `name`: the one with that id, or the newest.
+        """Restore the VM `name` from a backup, by default its newest.
 
-        It is a new VM, called `new_name` or as before; `keep_identity` gives it the old UUID, MACs
-        and addresses. With `replace`, a VM of that name which is off gets the disks and the
-        definition instead. `wait_vm` tells when it is made. `on_backup` is called with the id of
-        the backup that was used. The VM gets the backup's labels without the keys in `drop_labels`
-        (``*``: all), plus `new_labels`.
+        By default a new VM is created, named `new_name` or as before; `keep_identity` gives it the
+        old UUID, MACs and addresses. With `replace`, the stopped VM of that name gets the backup's
+        disks and definition instead. Use `wait_vm` to wait until the VM is ready. `on_backup` is
+        called with the ID of the backup that was used. The VM gets the backup's labels without the
+        keys in `drop_labels` (``*``: all), plus `new_labels`.
 
-        :param host_is_off: with `replace`: the VM's host is off, and the VM comes back on `node`.
-        :param from_node: the node of that host; a VM that is on another one is not replaced.
+        :param host_is_off: with `replace`, confirms that the VM's host is powered off. The VM is
+            then restored on `node`.
+        :param from_node: the node of that host. A VM on another node is not replaced.
         """
         request = r.RestoreVmRequest(
             name=name,
@@ -159,12 +164,12 @@ class VmBackupCalls(Calls):
         return present(last, "volume")
 
     async def vm_backup_stores(self, *, node: str = "") -> r.ListVmBackupStoresReply:
-        """The stores of a node's settings, and how each is."""
+        """List the backup stores that a node is configured with, and their status."""
         return await self._ask(r.ListVmBackupStoresRequest(node=node), r.ListVmBackupStoresReply)
 
     async def init_vm_backup_store(
         self, store: str = "", *, node: str = ""
     ) -> r.InitVmBackupStoreReply:
-        """Make a directory of a node's settings a store, unless it is one."""
+        """Initialize a configured directory as a backup store, unless it already is one."""
         request = r.InitVmBackupStoreRequest(store=store, node=node)
         return await self._ask(request, r.InitVmBackupStoreReply)

@@ -1,4 +1,4 @@
-"""VMs made from other ones, from archives and from foreign domains."""
+"""Client methods that clone, export, import and adopt VMs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from blixard.model.vm import Power, Vm, VmSpec
 
 
 class VmCopyCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for cloning, exporting, importing and adopting VMs."""
 
     async def clone_vm(
         self,
@@ -32,9 +32,10 @@ class VmCopyCalls(Calls):
         tenant: str = "",
         from_snapshot: str = "",
     ) -> Vm:
-        """Create a VM like `name`, with copies of its disks as they are, or were in a snapshot.
+        """Clone the VM `name`, from its current disks or from a snapshot.
 
-        `spec` has the new VM's name and what is to differ; `wait_vm` tells when it is made.
+        `spec` has the clone's name and the fields to override. Use `wait_vm` to wait until the
+        clone is ready.
         """
         request = r.CloneVmRequest(
             name=name,
@@ -54,10 +55,12 @@ class VmCopyCalls(Calls):
         overwrite: bool = False,
         progress: Progress | None = None,
     ) -> int:
-        """Write a VM that is off to a local archive, which appears only whole; its length.
+        """Export a stopped VM to a local archive, and return the archive's size.
 
-        :raises BlixardError: field ``path``: INVALID_ARGUMENT where it cannot be written,
-            ALREADY_EXISTS where it is there; INTERNAL for bytes that changed on the way.
+        The file appears only after it is complete and verified.
+
+        :raises BlixardError: for field ``path``: INVALID_ARGUMENT if the file cannot be written,
+            ALREADY_EXISTS if it exists. INTERNAL if the data was corrupted in transit.
         """
         target = await in_thread(
             lambda: FileTarget(Path(path), overwrite=overwrite), undo=FileTarget.discard
@@ -96,24 +99,26 @@ class VmCopyCalls(Calls):
         dry_run: bool = False,
         root_disk: str = "",
     ) -> Vm:
-        """Create a VM from a local file; what is given replaces what that says.
+        """Create a VM from a local archive, or from another hypervisor's VM description.
 
-        The file is an archive of `export_vm`, an OVA, or a description: an OVF, a configuration of
-        Proxmox or a libvirt domain's XML. A description's files lie beside it or in `directories`,
-        or `files` names them by their labels. `networks` are those of its cards: one for each, or
-        one for all. What differs from the machine comes as warnings; with `dry_run` nothing is
-        made, and the VM is as it would be. `root_disk` is the label or file name of the disk that
-        becomes the root disk; by default that is the disk that the machine boots from.
+        The file is an archive from `export_vm`, an OVA, or a description: an OVF file, a Proxmox
+        configuration or a libvirt domain XML. The files that a description refers to are looked up
+        next to it and in `directories`, or are given by label in `files`.
 
-        :raises BlixardError: INVALID_ARGUMENT with field ``path`` where it cannot be read;
-            FAILED_PRECONDITION where a disk is in use.
+        Arguments override the file's values. `networks` has one network per interface, or one for
+        all interfaces. `root_disk` is the label or file name of the disk that becomes the root
+        disk; the default is the boot disk. Differences from the original VM are reported as
+        warnings. `dry_run` creates nothing, and returns the VM that would be created.
+
+        :raises BlixardError: INVALID_ARGUMENT for field ``path`` if a file is unreadable;
+            FAILED_PRECONDITION if a disk is in use.
         """
-        from blixard.client.machine_body import body_of  # noqa: PLC0415 - XML slows every start
+        from blixard.client.machine_body import body_of  # noqa: PLC0415 - XML is slow to import
 
         body = await body_of(
             Path(path),
-            directories=[Path(one) for one in directories],
-            files={label: Path(one) for label, one in (files or {}).items()},
+            directories=[Path(directory) for directory in directories],
+            files={label: Path(file) for label, file in (files or {}).items()},
             dry_run=dry_run,
             progress=progress,
             root_disk=root_disk,
@@ -133,12 +138,12 @@ class VmCopyCalls(Calls):
         return vm_of(await self._send(request, r.VmReply, body))
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
-        """The domains of the node that is called that are not the cluster's, by name."""
+        """List the connected node's libvirt domains that the cluster does not manage, by name."""
         request = r.ListForeignDomainsRequest()
         return (await self._ask(request, r.ListForeignDomainsReply)).domains
 
     async def discard_foreign_domain(self, domain: str) -> None:
-        """Remove a domain that is left of a VM which the cluster no longer has, with its disk."""
+        """Remove the leftover domain and disk of a VM that the cluster no longer has."""
         request = r.DiscardForeignDomainRequest(domain=domain)
         await self._ask(request, r.DiscardForeignDomainReply)
 
@@ -153,14 +158,17 @@ class VmCopyCalls(Calls):
         networks: Sequence[str] = (),
         dry_run: bool = False,
     ) -> AsyncGenerator[r.AdoptProgress, None]:
-        """Create a VM from a foreign domain, with copies of its disks; the last item has the VM.
+        """Create a VM from an unmanaged libvirt domain by copying its disks.
 
-        `spec` has the VM's name and what is to differ from the domain. `networks`, `dry_run` and
-        the warnings are as for `import_vm`.
+        The method streams the progress, and the last item has the VM. `spec` has the VM's name and
+        the fields to override. `networks`, `dry_run` and the warnings are as for `import_vm`.
         """
-        if dry_run or networks:  # over gRPC an older daemon would not see them, and go ahead
+        if dry_run or networks:  # over gRPC, an older daemon would ignore both and proceed
             listed = await self.foreign_domains()
-            if any(one.name == domain and not (one.problem or one.disk_paths) for one in listed):
+            if any(
+                foreign.name == domain and not (foreign.problem or foreign.disk_paths)
+                for foreign in listed
+            ):
                 message = "this daemon knows neither dry_run nor networks: upgrade it first"
                 raise BlixardError(Code.UNSUPPORTED, message)
         request = r.AdoptVmRequest(

@@ -1,4 +1,4 @@
-"""VMs that start from their copies, and the disks that they leave on their old hosts."""
+"""Client methods for failover to a replica, and for the old disks that it leaves behind."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from blixard.model import requests as r
 from blixard.model.vm_recovery import OldDisk
 
 _RECOVERY_SECONDS = 120.0
-"""A host that has only just failed is asked first, and then has to be silent for a while."""
+"""Minimum time limit for a failover. A host that has just failed is probed first, and must then
+stay unreachable for a while.
+"""
 
 
 class VmRecoveryCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for failover."""
 
     async def recover_vm(
         self,
@@ -23,12 +25,15 @@ class VmRecoveryCalls(Calls):
         force: bool = False,
         dry_run: bool = False,
     ) -> r.RecoverVmReply:
-        """Start a VM from its copy on `node`, or from the newest; `wait_vm` tells when it runs.
+        """Fail a VM over to its replica on `node`, or to its newest replica.
 
-        :param from_node: the node that has failed; a VM that is on another one is left alone.
-        :param host_is_off: the VM's host is known to be off. If it is not, two copies run.
-        :param force: override the VM's placement.
-        :param dry_run: only say what would be done, and what would be lost.
+        Use `wait_vm` to wait until the VM is running.
+
+        :param from_node: the node that has failed. A VM on another node is left unchanged.
+        :param host_is_off: confirms that the VM's host is powered off. If the host is still
+            running, the VM will run twice (split brain).
+        :param force: override the VM's placement constraints.
+        :param dry_run: only report what would be done, and which data would be lost.
         """
         request = r.RecoverVmRequest(
             name=name,
@@ -44,11 +49,14 @@ class VmRecoveryCalls(Calls):
     async def old_disks(
         self, name: str = "", *, node: str = "", tenant: str = ""
     ) -> tuple[OldDisk, ...]:
-        """The disks that recovered VMs have left on their old hosts."""
+        """List the disks that VMs left on their former nodes after a failover."""
         request = r.ListOldDisksRequest(name=name, node=node, tenant=tenant)
         return (await self._ask(request, r.ListOldDisksReply)).old_disks
 
     async def delete_old_disk(self, old_disk_id: str) -> OldDisk | None:
-        """Delete one for good. It is returned where its node has yet to remove it."""
+        """Delete an old disk permanently.
+
+        Return the old disk if its node has yet to remove it, and otherwise None.
+        """
         request = r.DeleteOldDiskRequest(id=old_disk_id)
         return (await self._ask(request, r.DeleteOldDiskReply)).old_disk

@@ -1,4 +1,4 @@
-"""A VM's life: create, change, start, stop, delete, list, wait."""
+"""Client methods for the VM life cycle: create, update, start, stop, delete, list, wait."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 
 
 class VmCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for the VM life cycle."""
 
     async def create_vm(
         self,
@@ -22,10 +22,12 @@ class VmCalls(Calls):
         on_node: str = "",
         given: Sequence[str] = (),
     ) -> Vm:
-        """Create a VM; `power` None leaves it to the daemon whether it starts.
+        """Create a VM.
 
-        `on_node` is where it has to be, and returns to when it was moved away: its image is fetched
-        there. `given` names fields that count although they are empty, whatever `spec.os` says.
+        If `power` is None, the daemon decides whether the VM starts. `on_node` places the VM on
+        that node, which fetches the image if needed, and becomes the home node that the VM returns
+        to after being migrated away. `given` names fields that are explicitly empty, so that the
+        defaults of `spec.os` do not apply to them.
         """
         request = r.CreateVmRequest(
             spec=spec, power=power, tenant=tenant, on_node=on_node, given=tuple(given)
@@ -41,11 +43,11 @@ class VmCalls(Calls):
         platform: PlatformWish | None = None,
         home: str = "",
     ) -> Vm:
-        """Change the fields of a VM that `update_mask` names, or all that are not empty.
+        """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
-        `new_tenant` is the tenant that it moves to, with its volumes. `platform` is what it is to
-        have from its next start on; None: as it was. `home` is the node that it returns to when it
-        was moved away; '*': none; empty: as it was.
+        `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline
+        to use from the next start; None keeps it. `home` is the node that the VM returns to after
+        being migrated away; '*' removes the home node, and empty keeps it.
         """
         request = r.UpdateVmRequest(
             spec=spec,
@@ -72,11 +74,12 @@ class VmCalls(Calls):
         new_tenant: str = "",
         from_snapshot: str = "",
     ) -> r.ApplyVmReply:
-        """Make a VM be as declared; `dry_run` only says what that would change.
+        """Bring a VM to the declared state by creating, updating or deleting it.
 
-        `clone_of` names the VM whose disk is copied where this one is created, `new_name` what
-        it is to be called from now on, `on_node` the node that a new one has to be on and any
-        returns to, `new_tenant` the tenant that it moves to. `from_snapshot` is one of `clone_of`.
+        `dry_run` only reports what would change. If the VM is created, its disks are copied from
+        the VM `clone_of`, or from that VM's snapshot `from_snapshot`. `new_name` renames the VM.
+        `on_node` is the node for a new VM, and the home node for any VM. `new_tenant` transfers the
+        VM to that tenant.
         """
         request = r.ApplyVmRequest(
             spec=spec,
@@ -96,55 +99,59 @@ class VmCalls(Calls):
         return await self._ask(request, r.ApplyVmReply, within=within)
 
     async def rename_vm(self, name: str, new_name: str) -> Vm:
-        """Give a VM another name; a guest that runs is not disturbed."""
+        """Rename a VM without interrupting its guest."""
         return vm_of(await self._ask(r.RenameVmRequest(name=name, new_name=new_name), r.VmReply))
 
     async def start_vm(self, name: str) -> Vm:
-        """Ask for a VM to run; `wait_vm` tells when it does."""
+        """Request that a VM start. Use `wait_vm` to wait until it is running."""
         return vm_of(await self._ask(r.StartVmRequest(name=name), r.VmReply))
 
     async def start_vm_alone(self, name: str) -> Vm:
-        """Start a VM on the node that is asked, which has it, while no majority can decide that.
+        """Start a VM on its own node while the cluster has no quorum.
 
-        By its Unix socket alone. Another copy of the VM may run elsewhere: two ruin its disks.
+        The call is accepted only on that node's Unix socket. The VM may also be running on another
+        node (split brain), which would corrupt its disks.
         """
         return vm_of(await self._ask(r.StartVmAloneRequest(name=name), r.VmReply))
 
     async def stop_vm(self, name: str, *, force: bool = False, timeout_seconds: int = 0) -> Vm:
-        """Ask for a VM to stop: the guest is asked first, unless `force`."""
+        """Request a graceful shutdown of a VM, or power it off with `force`."""
         request = r.StopVmRequest(name=name, force=force, timeout_seconds=timeout_seconds)
         return vm_of(await self._ask(request, r.VmReply, within=self._timeout + timeout_seconds))
 
     async def pause_vm(self, name: str) -> Vm:
-        """Ask for a running guest to be halted; it keeps its memory."""
+        """Request that a running VM pause, keeping its memory."""
         return vm_of(await self._ask(r.PauseVmRequest(name=name), r.VmReply))
 
     async def resume_vm(self, name: str) -> Vm:
-        """Ask for a paused guest to go on."""
+        """Request that a paused VM resume."""
         return vm_of(await self._ask(r.ResumeVmRequest(name=name), r.VmReply))
 
     async def restart_vm(self, name: str, *, force: bool = False, timeout_seconds: int = 0) -> Vm:
-        """Ask for a VM to stop and start: the guest is asked first, unless `force`."""
+        """Request a restart of a VM, with a graceful shutdown unless `force` is set."""
         request = r.RestartVmRequest(name=name, force=force, timeout_seconds=timeout_seconds)
         return vm_of(await self._ask(request, r.VmReply, within=self._timeout + timeout_seconds))
 
     async def reset_vm(self, name: str) -> Vm:
-        """Ask for the reset button of a running VM to be pressed."""
+        """Request a hard reset of a running VM."""
         return vm_of(await self._ask(r.ResetVmRequest(name=name), r.VmReply))
 
     async def delete_vm(self, name: str, *, force: bool = False) -> Vm:
-        """Delete a VM and its root disk; one that runs is refused unless `force`."""
+        """Delete a VM and its root disk. Deleting a running VM requires `force`."""
         return vm_of(await self._ask(r.DeleteVmRequest(name=name, force=force), r.VmReply))
 
     async def list_vms(
         self, *, node: str = "", labels: Mapping[str, str] | None = None, tenant: str = ""
     ) -> tuple[Vm, ...]:
-        """The VMs that match every filter given."""
+        """List the VMs that match all given filters."""
         request = r.ListVmsRequest(node=node, labels=dict(labels or {}), tenant=tenant)
         return (await self._ask(request, r.ListVmsReply)).vms
 
     async def vm(self, name: str) -> Vm:
-        """One VM. :raises BlixardError: NOT_FOUND."""
+        """Return a VM by name.
+
+        :raises BlixardError: NOT_FOUND.
+        """
         return vm_of(await self._ask(r.GetVmStatusRequest(name=name), r.VmReply))
 
     async def wait_vm(
@@ -155,7 +162,10 @@ class VmCalls(Calls):
         console_text: str = "",
         timeout_seconds: float = 300.0,
     ) -> r.WaitVmReply:
-        """Wait until every condition holds. :raises BlixardError: DEADLINE_EXCEEDED."""
+        """Wait until a VM meets all `conditions`.
+
+        :raises BlixardError: DEADLINE_EXCEEDED.
+        """
         request = r.WaitVmRequest(
             name=name,
             conditions=tuple(conditions),
@@ -166,5 +176,5 @@ class VmCalls(Calls):
 
 
 def vm_of(reply: r.VmReply) -> Vm:
-    """The VM of a reply that always has one."""
+    """Return the VM from a reply that must contain a VM."""
     return present(reply.vm, "vm")

@@ -1,4 +1,4 @@
-"""Volumes: disks that outlive the VMs that have them."""
+"""Client methods for volumes: disks that outlive the VMs they are attached to."""
 
 from __future__ import annotations
 
@@ -8,20 +8,23 @@ from blixard.model.volume import Volume
 
 
 class VolumeCalls(Calls):
-    """A group of AsyncClient's calls."""
+    """AsyncClient's methods for volumes."""
 
     async def create_volume(self, name: str, size_mib: int, *, tenant: str = "") -> Volume:
-        """Create an empty volume; `volume` with `wait_seconds` tells when it is there."""
+        """Create an empty volume. Use `volume` with `wait_seconds` to wait until it is ready."""
         request = r.CreateVolumeRequest(name=name, size_mib=size_mib, tenant=tenant)
         return _volume(await self._ask(request, r.VolumeReply))
 
     async def resize_volume(self, name: str, size_mib: int) -> Volume:
-        """Grow a volume, also under a running guest."""
+        """Grow a volume, even while a running guest uses it."""
         request = r.ResizeVolumeRequest(name=name, size_mib=size_mib)
         return _volume(await self._ask(request, r.VolumeReply))
 
     async def delete_volume(self, name: str) -> r.VolumeReply:
-        """Delete a volume that no VM has; the reply has it unless it is gone by now."""
+        """Delete a volume that is not attached to a VM.
+
+        The reply contains the volume if the deletion is still in progress.
+        """
         return await self._ask(r.DeleteVolumeRequest(name=name), r.VolumeReply)
 
     async def apply_volume(
@@ -33,16 +36,16 @@ class VolumeCalls(Calls):
         dry_run: bool = False,
         tenant: str = "",
     ) -> r.ApplyVolumeReply:
-        """Make a volume be as declared; `dry_run` only says what that would change."""
+        """Bring a volume to the declared state. `dry_run` only reports what would change."""
         request = r.ApplyVolumeRequest(
             name=name, size_mib=size_mib, absent=absent, dry_run=dry_run, tenant=tenant
         )
         return await self._ask(request, r.ApplyVolumeReply)
 
     async def volume(self, name: str, *, wait_seconds: float = 0.0) -> Volume:
-        """One volume, at once or, with `wait_seconds`, when its node has done what was asked.
+        """Return a volume, waiting up to `wait_seconds` for its last change to finish.
 
-        :raises BlixardError: NOT_FOUND; DEADLINE_EXCEEDED where the wait was too short.
+        :raises BlixardError: NOT_FOUND; DEADLINE_EXCEEDED if the wait times out.
         """
         request = r.GetVolumeRequest(name=name, wait_seconds=wait_seconds)
         within = wait_seconds + WAIT_GRACE if wait_seconds else None
@@ -51,7 +54,7 @@ class VolumeCalls(Calls):
     async def volumes(
         self, *, node: str = "", vm: str = "", tenant: str = ""
     ) -> tuple[Volume, ...]:
-        """The volumes that match every filter given."""
+        """List the volumes that match all given filters."""
         request = r.ListVolumesRequest(node=node, vm=vm, tenant=tenant)
         return (await self._ask(request, r.ListVolumesReply)).volumes
 

@@ -1,4 +1,5 @@
-"""Endpoints that nobody wrote down: found in the DNS or on the LAN, or told by a member.
+"""Discovers endpoints through DNS or multicast DNS, or by asking a member for the others.
 
-Found is not trusted: a node proves by TLS that it belongs to the cluster whose CA the client has.
+Start with `blixard.client.discovery.search`. A discovered endpoint is not trusted: the node must
+prove through TLS that it belongs to the cluster whose CA the client has.
 """

@@ -1,4 +1,4 @@
-"""A cluster's endpoints in the DNS: SRV records name hosts and ports, a TXT record the wire.
+"""Discovers endpoints in DNS. SRV records give hosts and ports, and a TXT record the scheme.
 
 _blixard._tcp.cluster.example.  SRV  0 0 8001 node1.example.
 _blixard._tcp.cluster.example.  TXT  "scheme=https"
@@ -25,10 +25,10 @@ _TTL_SECONDS_MIN = 5.0
 
 
 async def look_up(address: Address) -> Found:
-    """The endpoints behind a ``dns:`` address, in the order that their priorities and weights give.
+    """Return the endpoints of a ``dns:`` address, ordered by SRV priority and weight.
 
-    :raises BlixardError: UNAVAILABLE, field ``endpoint``, where the name has none, or no server
-        answers.
+    :raises BlixardError: UNAVAILABLE for field ``endpoint`` if the name has no endpoints, or no DNS
+        server responds.
     """
     name = f"{SERVICE}.{address.path}"
     resolver = dns.asyncresolver.Resolver(configure=not address.host)
@@ -42,7 +42,7 @@ async def look_up(address: Address) -> Found:
         )
     except dns.exception.DNSException as error:
         raise _nothing(address, f"looking up the SRV records of {name} failed: {error}") from error
-    assert hosts.rrset is not None  # no answer raises
+    assert hosts.rrset is not None  # an empty answer raises an exception
     records = [record for record in hosts.rrset.processing_order() if isinstance(record, SRV)]
     scheme = _scheme(record for record in texts.rrset or () if isinstance(record, TXT))
     if scheme not in DEFAULT_PORTS:
@@ -57,7 +57,7 @@ async def look_up(address: Address) -> Found:
 
 
 def _scheme(texts: Iterable[TXT]) -> str:
-    """What ``scheme=`` says; https without it."""
+    """Return the value of ``scheme=`` in the TXT records; the default is https."""
     for text in texts:
         for part in text.strings:
             key, _, value = part.decode("ascii", "replace").partition("=")

@@ -1,4 +1,4 @@
-"""What a search for endpoints brought."""
+"""Defines the result of endpoint discovery."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from blixard.client.grammar import Address
 
 @dataclass(frozen=True)
 class Found:
-    """Endpoints in order of preference, and for how many seconds that is good."""
+    """Discovered endpoints in order of preference, and for how many seconds they are valid."""
 
     addresses: tuple[Address, ...]
     seconds: float
 
 
 Search = Callable[[Address], Awaitable[Found]]
-"""Finds what an address stands for. Raises BlixardError: UNAVAILABLE where there is nothing."""
+"""Resolves a discovery address. Raises BlixardError (UNAVAILABLE) if it finds no endpoint."""

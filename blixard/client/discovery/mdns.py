@@ -1,4 +1,4 @@
-"""The nodes that announce themselves on the local network, by multicast DNS (RFC 6762, 6763).
+"""Discovers nodes on the local network through multicast DNS (RFC 6762, 6763).
 
 node1-CLUSTER._blixard._tcp.local.  SRV  0 0 8001 node1.CLUSTER.local.
 node1-CLUSTER._blixard._tcp.local.  TXT  "cluster=CLUSTER"
@@ -25,9 +25,9 @@ _GOOD_SECONDS = 60.0
 
 
 async def browse(address: Address) -> Found:
-    """The HTTPS listeners that are announced: any cluster's, or those of the one in `address`.
+    """Return the announced HTTPS listeners of the cluster in `address`, or of any cluster.
 
-    :raises BlixardError: UNAVAILABLE, field ``endpoint``, where nobody answers.
+    :raises BlixardError: UNAVAILABLE for field ``endpoint`` if no node responds.
     """
     try:
         async with AsyncZeroconf() as network:
@@ -40,7 +40,7 @@ async def browse(address: Address) -> Found:
 
 
 async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
-    """Whoever answers in time, in the order of the answers."""
+    """Return the endpoints that respond in time, in the order of their responses."""
     loop = asyncio.get_running_loop()
     found: dict[Address, None] = {}
 
@@ -48,14 +48,15 @@ async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
         try:
             info = AsyncServiceInfo(SERVICE, name)
         except Error:
-            return  # anybody can answer, with any name
+            return  # anyone can respond, even with an invalid name
         answered = await info.async_request(network, ANSWER_SECONDS * 1000)
         if answered and (nodes := _endpoints(info, cluster)):
             found.update(dict.fromkeys(nodes))
             until.reschedule(min(until.when() or 0.0, loop.time() + _OTHERS_SECONDS))
 
     try:
-        # Each is asked by itself: one that never says where it is must not hide the others.
+        # Resolve each service in its own task, so that an unresponsive service cannot block the
+        # others.
         async with asyncio.timeout(ANSWER_SECONDS) as until, asyncio.TaskGroup() as asking:
 
             def heard(name: str, state_change: ServiceStateChange, **_: object) -> None:
@@ -63,15 +64,15 @@ async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
                     asking.create_task(ask(name))
 
             async with AsyncServiceBrowser(network, SERVICE, handlers=[heard]):
-                await loop.create_future()  # until the time is up
+                await loop.create_future()  # wait for the timeout
     except TimeoutError:
         pass
     return found
 
 
 def _endpoints(info: AsyncServiceInfo, cluster: str) -> list[Address]:
-    said = info.properties.get(CLUSTER.encode()) or b""
-    if not info.port or (cluster and said.lower() != cluster.encode()):
+    announced_id = info.properties.get(CLUSTER.encode()) or b""
+    if not info.port or (cluster and announced_id.lower() != cluster.encode()):
         return []
     return [Address("https", host=host, port=info.port) for host in info.parsed_addresses()]
 

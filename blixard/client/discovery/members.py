@@ -1,4 +1,4 @@
-"""The other members of a cluster, as one of them tells."""
+"""Learns a cluster's other endpoints by asking one member."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ _LIST = method("MemberService", "ListMembers")
 
 
 async def ask_members(address: Address, wire: Endpoint) -> tuple[Address, ...]:
-    """Where the members listen: at the port of the one that is asked, as clusters are set up.
+    """Return the members' endpoints, assuming that all use the same port as `address`.
 
-    :param address: a TLS listener, or a host behind SSH.
-    :raises BlixardError: as the call does.
+    :param address: a TLS listener, or a host reached through SSH.
+    :raises BlixardError: if the call fails.
     """
     reply = await wire.unary(_LIST, r.ListMembersRequest(), timeout=ANSWER_SECONDS)
     assert isinstance(reply, r.ListMembersReply)

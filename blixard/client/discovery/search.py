@@ -1,4 +1,4 @@
-"""Where a search for endpoints begins: with the way that an address names."""
+"""Dispatches a discovery address to DNS or multicast DNS."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from blixard.client.grammar import Address
 
 
 async def search(address: Address) -> Found:
-    """Search as the address's scheme says; what that needs is imported now."""
+    """Discover endpoints by the address's scheme, importing the needed library on demand."""
     if address.scheme == "mdns":
         from blixard.client.discovery.mdns import browse  # noqa: PLC0415 - few clients need it
 

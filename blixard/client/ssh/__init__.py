@@ -1,1 +1,4 @@
-"""A node's Unix socket through SSH, where no port of the node is open."""
+"""Connects to a node's Unix socket through SSH, so that the node needs no open API port.
+
+Start with `blixard.client.ssh.tunnel`.
+"""

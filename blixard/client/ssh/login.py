@@ -1,7 +1,8 @@
-"""Logging in over SSH by paramiko, as people who use OpenSSH expect it. Blocking.
+"""Logs in over SSH with paramiko, following OpenSSH's conventions. Blocking I/O.
 
-A host proves a key that the user's known_hosts has before it is shown anything; no key is accepted
-silently, whatever StrictHostKeyChecking says. Keys come from the agent and from files.
+The host key must be in the user's known_hosts before any credential is sent. An unknown key is
+never accepted, regardless of StrictHostKeyChecking. User keys come from the SSH agent and from
+files.
 """
 
 from __future__ import annotations
@@ -26,15 +27,15 @@ T = TypeVar("T")
 LOGIN_SECONDS = 30.0
 KEEPALIVE_SECONDS = 15
 
-# Without a handler of the program's own, Python would print what paramiko logs: tracebacks.
+# Unless the program installs a handler, Python would print the tracebacks that paramiko logs.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 
 def log_in(route: Route, sock: socket.socket | paramiko.Channel) -> Transport:
-    """Log in over a connection, which is closed where that fails.
+    """Log in over a connection, and close the connection on failure.
 
-    :raises BlixardError: field ``endpoint``: UNAUTHENTICATED where the host does not prove who it
-        is, or does not let us in; UNAVAILABLE where the connection breaks.
+    :raises BlixardError: for field ``endpoint``: UNAUTHENTICATED if host key verification or user
+        authentication fails, UNAVAILABLE if the connection breaks.
     """
     transport = None
     try:
@@ -51,7 +52,7 @@ def log_in(route: Route, sock: socket.socket | paramiko.Channel) -> Transport:
 
 
 def translated(route: Route, call: Callable[[], T]) -> T:
-    """What breaks in a call of paramiko's, as UNAVAILABLE."""
+    """Run a paramiko call, and translate connection errors to UNAVAILABLE."""
     try:
         return call()
     except (paramiko.AuthenticationException, paramiko.ssh_exception.IncompatiblePeer):
@@ -61,7 +62,7 @@ def translated(route: Route, call: Callable[[], T]) -> T:
 
 
 def broken(where: str, reason: str) -> BlixardError:
-    """UNAVAILABLE, with what to look at."""
+    """Return the UNAVAILABLE error for a failed SSH connection, with a command to diagnose it."""
     return BlixardError(
         Code.UNAVAILABLE,
         f"the SSH connection to {where} failed: {reason or 'it was closed'}; "
@@ -75,15 +76,15 @@ def _known(route: Route) -> KnownKeys:
     for path in route.known_hosts:
         try:
             texts.append(path.read_text(errors="replace"))
-        except OSError:  # as for OpenSSH: a list that is not there names nobody
+        except OSError:  # like OpenSSH, treat a missing file as empty
             continue
     return known_keys("\n".join(texts), *route.known_as)
 
 
 def _meet(transport: Transport, route: Route, known: KnownKeys) -> None:
-    """Shake hands with a host that proves a known key."""
+    """Perform the SSH handshake, and verify the host key against known_hosts."""
     options = transport.get_security_options()
-    # A server shows one key only: ask for one that is known.
+    # A server presents only one key, so request a key type that known_hosts has.
     options.key_types = usable(options.key_types, known) or options.key_types
     name = spelled(*route.known_as)
     try:
@@ -108,7 +109,7 @@ def _meet(transport: Transport, route: Route, known: KnownKeys) -> None:
 
 
 def _enter(transport: Transport, route: Route) -> None:
-    """Show one key after the other until one is accepted."""
+    """Authenticate by trying each key until the server accepts one."""
     tried: list[str] = []
     locked: list[str] = []
     with _Agent() as agent:
@@ -131,7 +132,7 @@ def _enter(transport: Transport, route: Route) -> None:
 
 
 class _Agent:
-    """The keys of the user's agent, if there is one."""
+    """Provides the keys of the user's SSH agent, if an agent is running."""
 
     def __enter__(self) -> _Agent:
         self._agent = paramiko.Agent()
@@ -145,9 +146,9 @@ class _Agent:
 def _keys(
     route: Route, agent: tuple[paramiko.PKey, ...], locked: list[str]
 ) -> Iterator[paramiko.PKey]:
-    """The agent's keys, those of the configuration first, then the files'; as OpenSSH has it.
+    """Yield keys in OpenSSH's order: configured agent keys, other agent keys, then key files.
 
-    :param locked: takes the files that want a passphrase.
+    :param locked: receives the paths of the key files that need a passphrase.
     """
     named = {blob for path in route.identities if (blob := _public(path))}
     held = {key.asbytes() for key in agent}
@@ -161,12 +162,12 @@ def _keys(
             yield paramiko.PKey.from_path(path)
         except (TypeError, paramiko.PasswordRequiredException):
             locked.append(str(path))
-        except (OSError, ValueError, paramiko.SSHException):  # unreadable, or of no use here
+        except (OSError, ValueError, paramiko.SSHException):  # unreadable or unsupported
             continue
 
 
 def _public(path: Path) -> bytes:
-    """The public half beside a private key; empty where there is none."""
+    """Return the public key stored next to a private key, or b'' if there is none."""
     try:
         return base64.b64decode(path.with_name(f"{path.name}.pub").read_text().split()[1])
     except (OSError, ValueError, IndexError, binascii.Error):

@@ -1,4 +1,4 @@
-"""Bytes between a channel and a socket, both ways, by two threads."""
+"""Copies data in both directions between an SSH channel and a socket, using two threads."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import paramiko
 
 _BYTES = 65536
 _GONE = (OSError, EOFError, paramiko.SSHException)
-"""What a channel or a socket raises whose other side is gone."""
+"""The exceptions that a channel or socket raises when its peer has disconnected."""
 
 
 def near_end(channel: paramiko.Channel) -> socket.socket:
-    """A socket that is the channel to whoever has it; closing it closes the channel."""
+    """Return a local socket that is connected to `channel`. Closing it closes the channel."""
     near, far = socket.socketpair()
     inward = Thread(target=_inward, args=(channel, far), name="ssh-in", daemon=True)
     inward.start()
@@ -35,7 +35,7 @@ def _outward(channel: paramiko.Channel, far: socket.socket, inward: Thread) -> N
         with suppress(*_GONE):
             while data := far.recv(_BYTES):
                 channel.sendall(data)
-            channel.close()  # whoever had the near end has left
-        inward.join()  # where the far side reads no more, what it has said still comes in
+            channel.close()  # the local socket was closed
+        inward.join()  # deliver the remaining data even if the remote side has stopped reading
         with suppress(*_GONE):
             channel.close()

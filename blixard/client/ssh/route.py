@@ -1,4 +1,4 @@
-"""How OpenSSH's configuration has a host reached: read by OpenSSH itself, so nothing differs."""
+"""Determines how to reach an SSH host, by having OpenSSH evaluate its own configuration."""
 
 from __future__ import annotations
 
@@ -18,13 +18,12 @@ _KNOWN_HOSTS = ("~/.ssh/known_hosts", "/etc/ssh/ssh_known_hosts")
 
 @dataclass(frozen=True, kw_only=True)
 class Route:
-    """A host to log in to.
+    """The settings for logging in to a host.
 
-    :param known_as: the host's name in lists of host keys; its port is part of it, unless it is an
-        alias.
-    :param identities: private keys, of which some may not be there.
-    :param jumps: hosts to go through, the first one first.
-    :param command: a program whose input and output lead to the host; not with `jumps`.
+    :param known_as: the host's name and port in known_hosts. An alias has the default port.
+    :param identities: paths of private keys, some of which may not exist.
+    :param jumps: the jump hosts, in order.
+    :param command: a ProxyCommand; not used with `jumps`.
     """
 
     host: str
@@ -42,9 +41,10 @@ class Route:
 
 
 def route_to(address: Address) -> Route:
-    """The route that ``ssh HOST`` takes. Blocking.
+    """Return the route that ``ssh HOST`` would take. Blocking.
 
-    :raises BlixardError: INVALID_ARGUMENT, field ``endpoint``, where its configuration is wrong.
+    :raises BlixardError: INVALID_ARGUMENT for field ``endpoint`` if the SSH configuration is
+        invalid.
     """
     options = ["-l", address.user] if address.user else []
     options += ["-p", str(address.port)] if address.port else []
@@ -57,7 +57,7 @@ def route_to(address: Address) -> Route:
             timeout=CONFIG_SECONDS,
             check=False,
         )
-    except FileNotFoundError:  # no OpenSSH, hence no configuration of it
+    except FileNotFoundError:  # OpenSSH is not installed, so use the defaults
         return parse_route("", address)
     except subprocess.TimeoutExpired as error:
         raise _wrong(address, "reading it takes too long") from error
@@ -67,20 +67,22 @@ def route_to(address: Address) -> Route:
 
 
 def parse_route(text: str, address: Address) -> Route:
-    """The route in what ``ssh -G`` prints; what that does not say is as usual. Pure but for ~."""
-    said: dict[str, list[str]] = {}
+    """Parse the output of ``ssh -G``, with OpenSSH's defaults for missing options. Expands ~."""
+    options: dict[str, list[str]] = {}
     for line in text.splitlines():
         name, _, value = line.partition(" ")
         if value and value != "none":
-            said.setdefault(name, []).append(value)
+            options.setdefault(name, []).append(value)
 
     def one(name: str, default: str) -> str:
-        return said.get(name, [default])[0]
+        return options.get(name, [default])[0]
 
     host = one("hostname", address.host)
     port = int(one("port", str(address.port or SSH_PORT)))
     alias = one("hostkeyalias", "")
-    files = " ".join(said.get("userknownhostsfile", []) + said.get("globalknownhostsfile", []))
+    files = " ".join(
+        options.get("userknownhostsfile", []) + options.get("globalknownhostsfile", [])
+    )
     command = one("proxycommand", "")
     user = one("user", address.user) or getpass.getuser()
     for token, value in {"%h": host, "%p": str(port), "%r": user, "%%": "%"}.items():
@@ -91,7 +93,9 @@ def parse_route(text: str, address: Address) -> Route:
         user=user,
         known_as=(alias, SSH_PORT) if alias else (host, port),
         known_hosts=tuple(Path(name).expanduser() for name in files.split() or _KNOWN_HOSTS),
-        identities=tuple(Path(name).expanduser() for name in said.get("identityfile", _IDENTITIES)),
+        identities=tuple(
+            Path(name).expanduser() for name in options.get("identityfile", _IDENTITIES)
+        ),
         identities_only=one("identitiesonly", "no") == "yes",
         jumps=_jumps(one("proxyjump", ""), address),
         command=command,

@@ -1,4 +1,4 @@
-"""Channels to Unix sockets on the far side of an SSH connection. Blocking."""
+"""Opens SSH channels to Unix sockets on the remote host. Blocking I/O."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ _OPENING = cMSG_CHANNEL_OPEN + len(_STREAMLOCAL).to_bytes(4, "big") + _STREAMLOC
 
 
 class Transport(paramiko.Transport):
-    """paramiko's, which can also open channels to a Unix socket (OpenSSH's PROTOCOL, 2.4)."""
+    """A paramiko transport that can open channels to a Unix socket (OpenSSH's PROTOCOL, 2.4)."""
 
     far_path = ""
 
     def _send_user_message(self, data: paramiko.Message) -> None:
-        # paramiko writes requests of kinds that it does not know without what they are about.
+        # paramiko omits the payload for channel types that it does not know, so append it here.
         if data.asbytes().startswith(_OPENING):
             data.add_string(self.far_path)
             data.add_string("")
@@ -31,7 +31,7 @@ class Transport(paramiko.Transport):
 
 
 class FarSocket:
-    """A Unix socket behind a connection, which can be connected to any number of times."""
+    """A remote Unix socket, to which any number of channels can be opened."""
 
     def __init__(self, transport: Transport, path: str, host: str) -> None:
         self._transport = transport
@@ -41,16 +41,16 @@ class FarSocket:
         transport.far_path = path
 
     def connect(self) -> paramiko.Channel:
-        """A channel to the socket: by the server, or by a relay where that may not or cannot.
+        """Open a channel to the socket, falling back to the relay if the server refuses.
 
-        :raises BlixardError: field ``endpoint``: why the socket cannot be opened.
-        :raises paramiko.SSHException: where the connection is broken.
+        :raises BlixardError: for field ``endpoint``, if the socket cannot be opened.
+        :raises paramiko.SSHException: if the connection is broken.
         """
         if not self._by_relay:
             try:
                 return self._transport.open_channel(_STREAMLOCAL, timeout=CHANNEL_SECONDS)
             except paramiko.ChannelException:
-                pass  # it does not say why; the relay does
+                pass  # the server gives no reason, but the relay will
         channel = self._relayed()
         self._by_relay = True
         return channel
@@ -79,7 +79,7 @@ class FarSocket:
 
 
 def _closed(host: str, path: str, number: int) -> BlixardError:
-    """Why a daemon's socket does not open."""
+    """Return the error for the errno with which opening the daemon's socket failed."""
     if number in {errno.EACCES, errno.EPERM}:
         return BlixardError(
             Code.PERMISSION_DENIED,

@@ -1,4 +1,4 @@
-"""Connections to a daemon's Unix socket on another host: one login, any number of channels."""
+"""Connects to a daemon's Unix socket on another host, with many channels over one SSH login."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ HOPS_MAX = 8
 
 
 class Tunnel:
-    """A Dialler for an ``ssh://`` address. It logs in when it is first used, and anew when the
-    connection broke."""
+    """A Dialler for an ``ssh://`` address. It logs in on first use, and after a disconnect."""
 
     def __init__(self, address: Address) -> None:
         self._address = address
@@ -56,9 +55,9 @@ class Tunnel:
 
 
 class _Login:
-    """A login on the host of an address, by way of others where the configuration has some.
+    """An SSH login on the host of an address, through any configured jump hosts.
 
-    :raises BlixardError: from the constructor, as `log_in` does.
+    :raises BlixardError: from the constructor, as for `log_in`.
     """
 
     def __init__(self, address: Address) -> None:
@@ -77,7 +76,7 @@ class _Login:
         return all(transport.is_active() for transport in self._transports)
 
     def open(self) -> socket.socket:
-        """A connection to the far socket."""
+        """Open a connection to the remote socket."""
         return near_end(translated(self._route, self._socket.connect))
 
     def close(self) -> None:
@@ -90,9 +89,9 @@ class _Login:
     def _reach(
         self, address: Address, jumps: tuple[Address, ...] | None
     ) -> tuple[Route, Transport]:
-        """Log in through `jumps`; None: those of the configuration."""
+        """Log in through `jumps`, or through the configured jump hosts if `jumps` is None."""
         self._hops += 1
-        if self._hops > HOPS_MAX:  # a host that is reached through itself
+        if self._hops > HOPS_MAX:  # probably a loop of jump hosts
             raise invalid("endpoint", f"{address}: more than {HOPS_MAX} hosts to jump through")
         route = route_to(address)
         transport = log_in(route, self._connection(route, route.jumps if jumps is None else jumps))
@@ -103,7 +102,7 @@ class _Login:
         self, route: Route, jumps: tuple[Address, ...]
     ) -> socket.socket | paramiko.Channel:
         if jumps:
-            # The first host may have jumps of its own, the others are reached through it.
+            # The first jump host may have its own jump hosts. The others are reached through it.
             _, last = self._reach(jumps[-1], jumps[:-1] or None)
             target, source = (route.host, route.port), ("127.0.0.1", 0)
             return translated(
@@ -119,12 +118,12 @@ class _Login:
         return sock
 
     def _program(self, command: str) -> socket.socket:
-        """A ProxyCommand's input and output; its shell is what OpenSSH gives it."""
+        """Start a ProxyCommand in a shell, like OpenSSH, and return its stdin and stdout socket."""
         near, far = socket.socketpair()
         with far:
-            there = far.fileno()
+            far_fd = far.fileno()
             program = subprocess.Popen(
-                ["/bin/sh", "-c", f"exec {command}"], stdin=there, stdout=there
+                ["/bin/sh", "-c", f"exec {command}"], stdin=far_fd, stdout=far_fd
             )
         self._programs.append(program)
         return near
