@@ -1,4 +1,4 @@
-"""The blixard command as a process; ``python -m blixard.cli`` is the same."""
+"""Provides the entry point of the ``blixard`` command and of ``python -m blixard.cli``."""
 
 from __future__ import annotations
 
@@ -6,19 +6,20 @@ import gc
 import sys
 
 OBJECTS_OF_A_START = 200_000
-"""A search for garbage after so many new objects: during imports it finds none, in a fifth of the
-time that a command takes."""
+"""The garbage collection threshold. With the default, collections during imports free nothing and
+take a fifth of a command's run time.
+"""
 
 
 def start() -> int:
     """Run the command line and return the exit code."""
     gc.set_threshold(OBJECTS_OF_A_START)
-    from blixard.cli.main import main  # noqa: PLC0415 - the threshold is for this import
+    from blixard.cli.main import main  # noqa: PLC0415 - import after setting the threshold
 
     try:
         return main()
     finally:
-        gc.freeze()  # the interpreter would search once more at its end
+        gc.freeze()  # skip the collection at interpreter exit
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""``blixard audit``: who changed what, and whether the record of it is whole."""
+"""``blixard audit``: lists audit records, and verifies the audit log's hash chains."""
 
 from __future__ import annotations
 
@@ -106,9 +106,9 @@ def _verify_files(directory: Path, archives: list[Path]) -> tuple[AuditChain, ..
     from blixard.security.audit import files  # noqa: PLC0415 - only this command reads files
     from blixard.security.audit.trail import NAMES  # noqa: PLC0415
 
-    for place in (directory, *archives):
-        if not place.is_dir():
-            raise BlixardError(Code.NOT_FOUND, f"{place} is not a directory")
+    for path in (directory, *archives):
+        if not path.is_dir():
+            raise BlixardError(Code.NOT_FOUND, f"{path} is not a directory")
     try:
         return tuple(files.verify(directory, name, archives) for name in NAMES)
     except OSError as error:
@@ -116,7 +116,7 @@ def _verify_files(directory: Path, archives: list[Path]) -> tuple[AuditChain, ..
 
 
 def event_table(events: list[AuditEvent]) -> str:
-    """One line a record."""
+    """Format audit records as a table."""
     headers = ("TIME", "WHO", "CALLER", "METHOD", "RESOURCE", "FIELDS", "RESULT")
     return table(
         headers,
@@ -136,16 +136,22 @@ def event_table(events: list[AuditEvent]) -> str:
 
 
 def _short(text: str) -> str:
-    """On one line, as a policy is not; `-o json` has the whole."""
+    """Shorten text, such as a policy, to one line. ``-o json`` shows the full text."""
     text = " ".join(text.split())
     return text if len(text) <= FIELDS_SHOWN else f"{text[: FIELDS_SHOWN - 3]}..."
 
 
 def chain_table(chains: tuple[AuditChain, ...]) -> str:
-    """One line a chain; the hash of its last record is worth keeping elsewhere."""
+    """Format hash chains as a table, with the last hash so that it can be recorded elsewhere."""
     headers = ("CHAIN", "FROM", "TO RECORD", "LAST HASH", "PROBLEM")
     rows = (
-        (one.name, str(one.first_sequence), str(one.sequence), one.hash, one.problem or "none")
-        for one in chains
+        (
+            chain.name,
+            str(chain.first_sequence),
+            str(chain.sequence),
+            chain.hash,
+            chain.problem or "none",
+        )
+        for chain in chains
     )
     return table(headers, rows)

@@ -1,4 +1,4 @@
-"""``blixard vm backup schedule``: backups that are taken, and removed, by themselves."""
+"""``blixard vm backup schedule``: manages scheduled backups and their retention."""
 
 from __future__ import annotations
 
@@ -71,8 +71,8 @@ async def set_(
 
     Example: blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7
     """
-    said: dict[str, Any] = {
-        "vms": vm and tuple(one.strip() for names in vm for one in names.split(",")),
+    options: dict[str, Any] = {
+        "vms": vm and tuple(part.strip() for names in vm for part in names.split(",")),
         "labels": label and mapping(label, "--label"),
         "all_vms": all_vms or None,
         "store": store,
@@ -88,7 +88,7 @@ async def set_(
         "weekly": keep_weekly,
         "monthly": keep_monthly,
     }
-    given = {field: value for field, value in said.items() if value is not None}
+    given = {field: value for field, value in options.items() if value is not None}
     keep = {rule: count for rule, count in counts.items() if count is not None}
     if not given and not keep:
         raise typer.BadParameter("say which VMs, and when", param_hint="--all, --at, --every ...")
@@ -110,7 +110,9 @@ async def list_(
 ) -> None:
     """Show the schedules, and how they stand."""
     schedules = await session.client.backup_schedules(tenant=tenant)
-    session.show_list(schedules, [one.spec.name for one in schedules], lambda: _table(schedules))
+    session.show_list(
+        schedules, [schedule.spec.name for schedule in schedules], lambda: _table(schedules)
+    )
 
 
 @command(app, "show")
@@ -140,7 +142,7 @@ async def prune(
 ) -> None:
     """Remove the backups that a schedule does not keep, as it does after each new one."""
     reply = await session.client.prune_backup_schedule(name, node=node, dry_run=dry_run)
-    gone = sum(not one.kept_by for one in reply.backups)
+    gone = sum(not retained.kept_by for retained in reply.backups)
     freed = f"removed, {format_bytes(reply.freed_bytes)} freed"
     summary = f"{gone} of {len(reply.backups)} backups {'would be removed' if dry_run else freed}"
     session.result(reply, *_pruned(reply.backups).splitlines(), summary)
@@ -149,17 +151,17 @@ async def prune(
 def _table(schedules: Sequence[BackupSchedule]) -> str:
     rows = (
         (
-            one.spec.name,
-            _which(one.spec),
-            one.spec.store,
-            _when(one.spec),
-            views.moment(one.next_at_ms) or "paused",
-            _standing(one.vms),
+            schedule.spec.name,
+            _which(schedule.spec),
+            schedule.spec.store,
+            _when(schedule.spec),
+            views.moment(schedule.next_at_ms) or "paused",
+            _standing(schedule.vms),
         )
-        for one in schedules
+        for schedule in schedules
     )
     headers = ("NAME", "VMS", "STORE", "WHEN", "NEXT", "STATE")
-    return owned(headers, rows, (one.tenant for one in schedules))
+    return owned(headers, rows, (schedule.tenant for schedule in schedules))
 
 
 def _details(schedule: BackupSchedule) -> str:
@@ -196,12 +198,12 @@ def _vm_table(vms: Iterable[ScheduledVm]) -> str:
 def _pruned(backups: Iterable[RetainedBackup]) -> str:
     rows = (
         (
-            one.backup.name,
-            one.backup.id,
-            views.moment(one.backup.created_at_ms),
-            f"stays: {', '.join(one.kept_by)}" if one.kept_by else "goes",
+            retained.backup.name,
+            retained.backup.id,
+            views.moment(retained.backup.created_at_ms),
+            f"stays: {', '.join(retained.kept_by)}" if retained.kept_by else "goes",
         )
-        for one in backups
+        for retained in backups
     )
     return table(("VM", "BACKUP", "TAKEN", "RETENTION"), rows)
 
@@ -214,7 +216,7 @@ def _when(spec: BackupScheduleSpec) -> str:
     if spec.at:
         return f"{','.join(spec.weekdays) or 'daily'} {','.join(spec.at)} {spec.time_zone}"
     units = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
-    unit, length = next(one for one in units if spec.every_seconds % one[1] == 0)
+    unit, length = next(pair for pair in units if spec.every_seconds % pair[1] == 0)
     return f"every {spec.every_seconds // length}{unit}"
 
 

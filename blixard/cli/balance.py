@@ -1,4 +1,4 @@
-"""``blixard cluster balance``: a few moves, for the load of the nodes to be more even."""
+"""``blixard cluster balance``: migrates VMs to even out the load across the nodes."""
 
 from __future__ import annotations
 

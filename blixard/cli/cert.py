@@ -1,4 +1,4 @@
-"""``blixard cert``: the certificates that members show, and the CA's."""
+"""``blixard cert``: shows and renews member certificates, and shows the CA certificate."""
 
 from __future__ import annotations
 
@@ -72,8 +72,8 @@ async def _show_all(session: Session) -> None:
                 return error
 
     answers = await asyncio.gather(*map(ask, names))
-    found = [one for one in answers if isinstance(one, MemberCertificateReply)]
-    session.show_list(found, [one.name for one in found], lambda: _table(found))
+    found = [reply for reply in answers if isinstance(reply, MemberCertificateReply)]
+    session.show_list(found, [reply.name for reply in found], lambda: _table(found))
     for name, answer in zip(names, answers, strict=True):
         if isinstance(answer, BlixardError):
             session.note(f"{name} did not answer: {answer.message}")
@@ -117,14 +117,14 @@ def _table(found: Iterable[MemberCertificateReply]) -> str:
     )
     rows = (
         (
-            one.name,
-            moment(one.certificate.not_after_ms),
-            _renewed(one),
-            "yes" if one.has_ca_key else "no",
-            one.certificate.sha256[:16],
-            one.ca.sha256[:16],
+            reply.name,
+            moment(reply.certificate.not_after_ms),
+            _renewed(reply),
+            "yes" if reply.has_ca_key else "no",
+            reply.certificate.sha256[:16],
+            reply.ca.sha256[:16],
         )
-        for one in found
+        for reply in found
     )
     return table(headers, rows)
 

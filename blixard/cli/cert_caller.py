@@ -1,4 +1,4 @@
-"""``blixard cert create``: a certificate to call with, for people and programs."""
+"""``blixard cert create``: issues a client certificate for a user or a program."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from blixard.model.cluster import Role
 
 
 def add_to(app: typer.Typer) -> None:
-    """Register the command in the group of certificates."""
+    """Add the command to ``blixard cert``."""
     command(app, "create")(create)
 
 

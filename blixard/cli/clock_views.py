@@ -1,4 +1,4 @@
-"""Members' clocks as people read them, and what to do about one that is wrong."""
+"""Formats the clock skew of members, and the remedy for a wrong clock."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ SET_RIGHT = "timedatectl set-ntp true, or chronyc makestep"
 
 
 def offset(clock: MemberClock | None) -> str:
-    """How far a clock is off, as in ``+6 h``; '' where that is not known."""
+    """Format a clock's skew, as in ``+6 h``. Return '' if it is unknown."""
     if clock is None:
         return ""
     return f"{'-' if clock.ahead_ms < 0 else '+'}{roughly(abs(clock.ahead_ms) / 1000)}"
 
 
 def clock_troubles(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
-    """What is wrong with members' clocks, and the remedy of each."""
+    """Yield a (problem, remedy) pair for each problem with the members' clocks."""
     known = [(member.clock.ahead_ms, member) for member in members if member.clock is not None]
     for ahead_ms, member in known:
         if member.clock is not None and member.clock.wrong:
@@ -28,9 +28,13 @@ def clock_troubles(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
                 f"the clock of {member.name} is {far} {where} those of most voters",
                 f"on {member.name}: {SET_RIGHT}",
             )
-    right = [(ahead_ms, one.name) for ahead_ms, one in known if one.clock and not one.clock.wrong]
-    if right and max(right)[0] - min(right)[0] > CLOCKS_DIFFER_MS:
-        (least, behind), (most, ahead) = min(right), max(right)
+    in_sync = [
+        (ahead_ms, member.name)
+        for ahead_ms, member in known
+        if member.clock and not member.clock.wrong
+    ]
+    if in_sync and max(in_sync)[0] - min(in_sync)[0] > CLOCKS_DIFFER_MS:
+        (least, behind), (most, ahead) = min(in_sync), max(in_sync)
         yield (
             f"the clock of {ahead} is {roughly((most - least) / 1000)} ahead of that of {behind}, "
             "and no majority says which is right",

@@ -16,7 +16,7 @@ from blixard.model.requests import GetClusterStatusReply
 
 
 def add_to(app: typer.Typer) -> None:
-    """Register the commands that belong to no group."""
+    """Register the top-level commands."""
     command(app, "status")(status)
     command(app, "version")(version)
 
@@ -32,7 +32,7 @@ async def status(session: Session) -> None:
     except BlixardError as error:
         if error.code is not Code.UNAVAILABLE:
             raise
-        if health.healthy:  # it is cut off from the others, or most of them are down
+        if health.healthy:  # the node is partitioned, or the cluster has lost quorum
             health = replace(health, healthy=False, message=error.message)
     session.show(
         {
@@ -48,7 +48,7 @@ async def status(session: Session) -> None:
 
 
 async def _members(session: Session) -> tuple[Member, ...]:
-    """The members; none where the consensus engine keeps none."""
+    """Return the members, or an empty tuple if the consensus engine has no membership."""
     try:
         return (await session.client.members()).members
     except BlixardError as error:

@@ -1,4 +1,4 @@
-"""``blixard cluster join`` and ``leave``: on the host that changes its cluster."""
+"""``blixard cluster join`` and ``leave``, which run on the host that changes its cluster."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def join(
             help="What blixard cluster token create wrote; - is standard input.",
         ),
     ],
-    timeout: Annotated[  # noqa: ASYNC109 - the command's own
+    timeout: Annotated[  # noqa: ASYNC109 - a command-line option
         int | None,
         typer.Option(
             parser=seconds,
@@ -64,7 +64,7 @@ async def join(
             while True:
                 if await _serves_in(session, made.cluster_id):
                     break
-                await asyncio.sleep(LOOK_SECONDS)  # the daemon that would tell us is not there
+                await asyncio.sleep(LOOK_SECONDS)  # poll, because the daemon is restarting
     except TimeoutError as error:
         raise BlixardError(
             Code.DEADLINE_EXCEEDED,
@@ -95,9 +95,9 @@ async def leave(
 
 
 async def _serves_in(session: Session, cluster_id: str) -> bool:
-    """Whether the daemon is up again, in that cluster.
+    """Return whether the daemon is healthy again, as a member of the given cluster.
 
-    :raises BlixardError: where it came back as what it was.
+    :raises BlixardError: if the daemon came back in its old cluster.
     """
     try:
         if not (await session.client.health()).healthy:

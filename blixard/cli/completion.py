@@ -1,6 +1,6 @@
-"""Names for the shell to complete, asked of the daemon while a person waits for a key.
+"""Provides shell completion, by querying the daemon for names.
 
-Whatever goes wrong means no suggestions: an error message would end up in the command line.
+Any error results in no suggestions, because an error message would end up in the command line.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ANSWER_SECONDS = 2.0
 
 
 def vm_names(ctx: typer.Context, incomplete: str) -> list[str]:
-    """The VMs whose names begin so."""
+    """Return the VM names that start with `incomplete`."""
 
     async def names(client: AsyncClient) -> list[str]:
         return [vm.spec.name for vm in await client.list_vms()]
@@ -31,17 +31,17 @@ def vm_names(ctx: typer.Context, incomplete: str) -> list[str]:
 
 
 def snapshot_names(ctx: typer.Context, incomplete: str) -> list[str]:
-    """The snapshots of the VM named before whose names begin so."""
+    """Return the matching snapshot names of the VM that is named earlier on the command line."""
     vm = str(ctx.params.get("name") or "")
 
     async def names(client: AsyncClient) -> list[str]:
-        return [one.name for one in (await client.snapshots(vm)).snapshots] if vm else []
+        return [snapshot.name for snapshot in (await client.snapshots(vm)).snapshots] if vm else []
 
     return _suggest(ctx, incomplete, names)
 
 
 def image_references(ctx: typer.Context, incomplete: str) -> list[str]:
-    """The images, as NAME:VERSION, whose references begin so."""
+    """Return the image references (NAME:VERSION) that start with `incomplete`."""
 
     async def names(client: AsyncClient) -> list[str]:
         return [f"{image.name}:{image.version}" for image in await client.images()]
@@ -50,7 +50,7 @@ def image_references(ctx: typer.Context, incomplete: str) -> list[str]:
 
 
 def volume_names(ctx: typer.Context, incomplete: str) -> list[str]:
-    """The volumes whose names begin so."""
+    """Return the volume names that start with `incomplete`."""
 
     async def names(client: AsyncClient) -> list[str]:
         return [volume.name for volume in await client.volumes()]
@@ -59,7 +59,7 @@ def volume_names(ctx: typer.Context, incomplete: str) -> list[str]:
 
 
 def node_names(ctx: typer.Context, incomplete: str) -> list[str]:
-    """The nodes whose names begin so."""
+    """Return the node names that start with `incomplete`."""
 
     async def names(client: AsyncClient) -> list[str]:
         return [node.name for node in (await client.nodes()).nodes]
@@ -68,10 +68,10 @@ def node_names(ctx: typer.Context, incomplete: str) -> list[str]:
 
 
 def operation_ids(ctx: typer.Context, incomplete: str) -> list[str]:
-    """The operations that are not over and whose ids begin so."""
+    """Return the IDs of running operations that start with `incomplete`."""
 
     async def names(client: AsyncClient) -> list[str]:
-        return [one.id for one in await client.operations(running=True)]
+        return [operation.id for operation in await client.operations(running=True)]
 
     return _suggest(ctx, incomplete, names)
 
@@ -89,7 +89,7 @@ def _suggest(
 
 
 def where(ctx: typer.Context, environment: Mapping[str, str]) -> dict[str, str]:
-    """The client's arguments: the command line's, before or after the command, or else these."""
+    """Return the client's arguments from the command line, falling back to `environment`."""
     from blixard.client.address import DEFAULT_ENDPOINT, ENVIRONMENT  # noqa: PLC0415 - slow
 
     def said(name: str) -> str:

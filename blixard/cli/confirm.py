@@ -1,4 +1,4 @@
-"""Asking before something is destroyed."""
+"""Asks for confirmation before a destructive command."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from blixard.model.errors import BlixardError, Code
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Return where the answer is yes, or was given with --yes.
+    """Ask a yes/no question, and return only if the answer is yes or --yes was given.
 
-    Reads standard input and blocks: to be called before an event loop runs, which would keep
-    Ctrl-C from ending it.
+    The function blocks on standard input. Call it before the event loop starts, because the loop
+    would prevent Ctrl-C from interrupting the read.
 
-    :raises Failed: without --yes where nobody can be asked.
-    :raises typer.Exit: where the answer is anything else.
+    :raises Failed: if --yes was not given and there is no terminal.
+    :raises typer.Exit: if the answer is not yes.
     """
     if yes:
         return

@@ -1,4 +1,4 @@
-"""``blixard console``: a VM's serial console, to type on or as its log."""
+"""``blixard console``: attaches to a VM's serial console, or prints its log."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Tail = Annotated[
 
 
 def add_to(app: typer.Typer) -> None:
-    """Register the command that belongs to no group."""
+    """Register the top-level command."""
     command(app, "console")(console)
 
 
@@ -54,7 +54,7 @@ async def console(
 
 
 async def write_log(session: Session, name: str, *, follow: bool, tail: int | None) -> None:
-    """Write the serial log of a VM to standard output, and what comes where `follow` says so."""
+    """Write a VM's serial log to standard output. With `follow`, keep writing new output."""
     session.vm = name
 
     def moved(node: str) -> None:
@@ -73,7 +73,7 @@ async def _converse(session: Session, name: str, force: bool) -> None:
     typed = terminal.keys(fd, left)
 
     def moved(node: str) -> None:
-        session.note(f"\r\n[{name} moved to {node}]\r")  # the terminal is raw
+        session.note(f"\r\n[{name} moved to {node}]\r")  # the terminal is in raw mode
 
     printed = session.client.open_console(name, typed, force=force, on_move=moved)
     with terminal.ended_by_signal() as signals:
@@ -90,9 +90,9 @@ async def _converse(session: Session, name: str, force: bool) -> None:
 
 
 async def _until_left(printed: AsyncGenerator[bytes, None], left: asyncio.Event) -> None:
-    """Show what is printed until there is no more, or the person leaves."""
+    """Show the guest's output until it ends or the user detaches."""
     loop = asyncio.get_running_loop()
-    # A TaskGroup would wrap the daemon's error in a group of errors.
+    # A TaskGroup would wrap the daemon's error in an ExceptionGroup.
     showing, leaving = loop.create_task(_show(printed)), loop.create_task(left.wait())
     try:
         await asyncio.wait({showing, leaving}, return_when=asyncio.FIRST_COMPLETED)

@@ -1,4 +1,4 @@
-"""Terminals whose encoding is not UTF-8, and bytes that are not of the terminal's encoding."""
+"""Handles terminals that are not UTF-8, and input that is invalid in the terminal's encoding."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from typing import TextIO
 
 
 def be_lenient() -> None:
-    """What the terminal cannot show is written as an escape; no typed byte ends a question.
+    """Make the standard streams tolerate encoding errors.
 
-    A stream that the caller has closed is like /dev/null.
+    Output that the terminal cannot show is escaped, and undecodable input does not abort a prompt.
+    A stream that the caller has closed is replaced by /dev/null.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
@@ -25,14 +26,12 @@ def be_lenient() -> None:
 
 
 def is_unicode(stream: TextIO) -> bool:
-    """Whether a stream is UTF-8, which has every character."""
+    """Return whether a stream's encoding is UTF-8."""
     return codecs.lookup(stream.encoding or "utf-8").name == "utf-8"
 
 
 def not_text(error: BaseException | None) -> str:
-    """What to say of a failure that comes from bytes which Python could not read as text, in an
-    argument or a variable; '' for any other.
-    """
+    """Return a message if undecodable bytes in an argument or variable caused `error`, else ''."""
     while error is not None and not isinstance(error, UnicodeEncodeError):
         error = error.__cause__
     if error is None:

@@ -1,4 +1,4 @@
-"""What ends a command early, and the exit codes."""
+"""Defines the exceptions that end a command, and the exit codes."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ _SETTINGS = {"endpoint", "token", "ca_file", "caller", "cert_file"}
 
 
 class Failed(Exception):
-    """An operating error with a hint (which may be empty); ends the command.
+    """An operational error that ends the command, with a hint that may be empty.
 
-    `code` is the exit code: the error's own, unless the command says otherwise.
+    `code` is the exit code. It is derived from the error unless the command overrides it.
     """
 
     def __init__(self, error: BlixardError, hint: str, code: int | None = None) -> None:
@@ -35,10 +35,7 @@ class Failed(Exception):
 
 
 class SomeFailed(Exception):
-    """What went wrong with some of the things that a command was for, by their names.
-
-    The others are done.
-    """
+    """The failures, keyed by name, of a command with several targets. The others succeeded."""
 
     def __init__(self, failures: Mapping[str, Failed]) -> None:
         super().__init__(", ".join(failures))
@@ -46,7 +43,7 @@ class SomeFailed(Exception):
         self._failures = failures
 
     def messages(self) -> list[tuple[str, str]]:
-        """Messages with their hints: one for all that came to the same, as with no daemon."""
+        """Return (message, hint) pairs. Identical failures, as when no daemon runs, are merged."""
         alike: dict[tuple[str, str], list[str]] = {}
         for name, failed in self._failures.items():
             alike.setdefault((str(failed), failed.hint), []).append(name)
@@ -57,7 +54,7 @@ class SomeFailed(Exception):
 
 
 class OutputLost(Exception):
-    """Standard output could not be written: its reader is gone, or its disk is full."""
+    """Standard output could not be written, because the pipe is closed or the disk is full."""
 
     def __init__(self, error: OSError) -> None:
         super().__init__(str(error))
@@ -65,7 +62,7 @@ class OutputLost(Exception):
 
 
 def exit_code(error: BlixardError) -> int:
-    """The exit code for an operating error."""
+    """Return the exit code for an operational error."""
     if error.code is Code.INVALID_ARGUMENT and error.field in _SETTINGS:
         return USAGE
     return _EXITS.get(error.code, FAILED)

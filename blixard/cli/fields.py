@@ -1,4 +1,4 @@
-"""Options for the fields of a VM, described and judged by the VM field table."""
+"""Defines the options for a VM's fields, with help and validation from the VM field table."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _WHEN = {Change.REBOOT: "Changes take effect at the next start."}
 
 
 def field_help(name: str) -> str:
-    """A field's help for its option: what it is, its default, when a change takes effect."""
+    """Return a field's help text: its description, its default, and when a change takes effect."""
     field = BY_NAME[name]
     parts = [field.help]
     if field.default_text:
@@ -175,8 +175,9 @@ def placement(
     *,
     had: PlacementSpec | None = None,
 ) -> PlacementSpec | None:
-    """What the options say of a VM's place, and what it `had` for the rest; None where they say
-    nothing.
+    """Return the placement constraints from the options, or None if no option is given.
+
+    Constraints that are not given are taken from `had`.
     """
     given: dict[str, Any] = {
         "apart": apart,
@@ -184,16 +185,16 @@ def placement(
         "prefer_apart": prefer_apart,
         "prefer_together": prefer_together,
     }
-    said: dict[str, Any] = {name: tuple(groups) for name, groups in given.items() if groups}
+    changes: dict[str, Any] = {name: tuple(groups) for name, groups in given.items() if groups}
     if node_label:
-        said["node_labels"] = mapping(node_label, "--node-label")
-    return replace(had or PlacementSpec(), **said) if said else None
+        changes["node_labels"] = mapping(node_label, "--node-label")
+    return replace(had or PlacementSpec(), **changes) if changes else None
 
 
 def given_spec(**given: Any) -> tuple[VmSpec, tuple[str, ...]]:
-    """The spec of the fields that are not None, and their names except ``name``.
+    """Return a spec of the fields that are not None, and their names except ``name``.
 
-    :raises BlixardError: INVALID_ARGUMENT for the first field that is not valid.
+    :raises BlixardError: INVALID_ARGUMENT for the first invalid field.
     """
     fields = {name: value for name, value in given.items() if value is not None}
     spec = VmSpec(**fields)

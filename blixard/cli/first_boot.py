@@ -1,4 +1,4 @@
-"""Options that save writing user-data: SSH keys, a password, packages."""
+"""Defines the options that generate cloud-init user-data: SSH keys, a password and packages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.cloud_init import first_boot, passwords, public_keys
 
 
 def _keys(given: str) -> str:
-    """The keys of one option, a line each."""
+    """Parse an --ssh-key value, which is a key or a file, into one key per line."""
     is_text = public_keys.is_key(given)
     text = given if is_text else text_file(os.path.expanduser(given))  # noqa: PTH111 - keeps "-"
     try:
@@ -25,7 +25,7 @@ def _keys(given: str) -> str:
 
 
 def _password(given: str) -> str:
-    """Asked for while arguments are parsed, before an event loop would keep Ctrl-C from that."""
+    """Read the password while arguments are parsed, before the event loop would block Ctrl-C."""
     if given != "-":
         return given
     if not sys.stdin.isatty():
@@ -76,7 +76,10 @@ def user_data(
     password: str | None,
     packages: Sequence[str] | None,
 ) -> str | None:
-    """What the options and --user-data come to. :raises typer.BadParameter: naming the option."""
+    """Merge the options into the --user-data text `own`.
+
+    :raises typer.BadParameter: naming the invalid option.
+    """
     try:
         names = first_boot.package_names(packages or ())
     except first_boot.FirstBootError as error:

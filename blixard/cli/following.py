@@ -1,4 +1,4 @@
-"""Watching operations to their end. They go on whoever stops watching, and that is said."""
+"""Follows operations until they end. An operation continues if the user stops watching it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Told = Callable[[Operation], None]
 
 
 class Watch:
-    """Operations that are watched together. `seen` is how far each was at last, by its id."""
+    """Follows several operations together. `seen` maps each ID to the operation's last state."""
 
     def __init__(self, session: Session, patience: int | None, told: Told, draw: Draw) -> None:
         self._session = session
@@ -25,40 +25,40 @@ class Watch:
         self._draw = draw
         self.seen: dict[str, Operation] = {}
 
-    async def end(self, one: Operation) -> Operation:
-        """An operation that came to what it was for.
+    async def end(self, operation: Operation) -> Operation:
+        """Wait until an operation completes, and return it.
 
-        :raises BlixardError: why it did not, or not in time.
+        :raises BlixardError: if the operation fails, is cancelled, or does not end in time.
         """
-        self._hear(one)
+        self._hear(operation)
         try:
             async with asyncio.timeout(self._patience):
-                async with aclosing(self._session.client.follow_operation(one.id)) as steps:
+                async with aclosing(self._session.client.follow_operation(operation.id)) as steps:
                     async for step in steps:
                         self._hear(step)
         except TimeoutError as error:
             raise BlixardError(
-                Code.DEADLINE_EXCEEDED, f"after {self._patience} s {goes_on(one)}"
+                Code.DEADLINE_EXCEEDED, f"after {self._patience} s {goes_on(operation)}"
             ) from error
-        one = self.seen[one.id]
-        if one.state is not OperationState.COMPLETED:
-            raise BlixardError(Code.FAILED_PRECONDITION, outcome(one))
-        return one
+        operation = self.seen[operation.id]
+        if operation.state is not OperationState.COMPLETED:
+            raise BlixardError(Code.FAILED_PRECONDITION, outcome(operation))
+        return operation
 
-    def _hear(self, one: Operation) -> None:
-        self.seen[one.id] = one
+    def _hear(self, operation: Operation) -> None:
+        self.seen[operation.id] = operation
         self._draw(lambda: picture(self.seen.values()))
-        self._told(one)
+        self._told(operation)
 
 
 @contextmanager
 def watching(
-    session: Session, patience: int | None, told: Told = lambda one: None
+    session: Session, patience: int | None, told: Told = lambda operation: None
 ) -> Iterator[Watch]:
-    """With a bar for each operation on a terminal; Ctrl-C ends the watching alone.
+    """Provide a Watch that draws a progress bar per operation. Ctrl-C only stops the watching.
 
-    :param patience: so many seconds; None: to their end.
-    :param told: hears of each step.
+    :param patience: the timeout in seconds; None waits until the operations end.
+    :param told: called with each update of an operation.
     """
     watch: Watch | None = None
     try:
@@ -66,7 +66,7 @@ def watching(
             watch = Watch(session, patience, told, draw)
             yield watch
     except asyncio.CancelledError:
-        for one in watch.seen.values() if watch else ():
-            if one.state not in ENDED:
-                session.note(goes_on(one))
+        for operation in watch.seen.values() if watch else ():
+            if operation.state not in ENDED:
+                session.note(goes_on(operation))
         raise

@@ -1,4 +1,4 @@
-"""Options for a VM's hardware, and how it is shown."""
+"""Defines the options for a VM's virtual hardware, and formats their values."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ Drivers = Annotated[
 
 
 def against_preset(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, ...]:
-    """The given fields of a new VM that look left out, and that its os would set otherwise."""
+    """Return the given fields that equal the defaults, which an OS preset would override."""
     if spec.os is GuestOs.OTHER and not spec.secure_boot:
         return ()
     return tuple(name for name in mask if getattr(spec, name) == getattr(_PLAIN, name))
 
 
 def details(spec: VmSpec) -> Iterator[tuple[str, str]]:
-    """What is not as in every VM."""
+    """Yield the hardware settings that differ from the defaults."""
     for name in ("os", "disk_bus", "nic_model", "clock", "tpm", "secure_boot", "hyperv", "drivers"):
         value = getattr(spec, name)
         if value != getattr(_PLAIN, name):

@@ -1,4 +1,4 @@
-"""The next thing to try after an operating error."""
+"""Suggests what to try next after an operational error."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ if TYPE_CHECKING:
 
 
 _OF_THE_VM = {"name", "new_name"}
-"""What a VM that exists already is named by, at the end of a field's path."""
+"""The last components of the field paths that can name an existing VM."""
 
 
 async def hint_for(session: Session, error: BlixardError) -> str:
-    """The next thing to try, or an empty string; asks the daemon what names there are.
+    """Return a suggestion for an error, or ''. May query the daemon for similar names.
 
-    It goes by the cause: the field that the error is about, and who said it. A code alone says
-    little, since a web server's 404 and a VM that is not there have the same.
+    The hint depends on the error's field and message. The code is not enough: a web server's 404
+    and a missing VM have the same code.
     """
     last = error.field.rpartition(".")[2]
     if error.field == "snapshot" and session.vm:
         return f"blixard vm snapshot list {session.vm}"
     if "blixard operation " in error.message:
-        return ""  # it says what can be done
+        return ""  # the message already has a suggestion
     if error.field == "host_is_off" and error.message.endswith(" host_is_off"):
         return "--host-is-off says so. If it is not true, two copies of the VM run"
     if error.message.startswith("there is no old disk "):
@@ -55,7 +55,7 @@ async def hint_for(session: Session, error: BlixardError) -> str:
     if error.code is Code.ALREADY_EXISTS and error.field == "path":
         return "--force replaces it"
     if error.code is Code.ALREADY_EXISTS and error.message.startswith("the name "):
-        return ""  # another tenant's, of which there is nothing to see
+        return ""  # the name belongs to another tenant, so the caller cannot see it
     if error.code is Code.ALREADY_EXISTS and session.vm and last in _OF_THE_VM:
         return f"blixard vm show {session.new or session.vm}"
     if error.code is Code.FAILED_PRECONDITION and error.field == "force" and session.vm:
@@ -90,7 +90,10 @@ async def hint_for(session: Session, error: BlixardError) -> str:
 
 
 def _of_a_member_that_goes(with_vms: str) -> str:
-    """What to do with what it alone has. :param with_vms: its name, where VMs are among that."""
+    """Return the hint for removing a member that has the only copy of some data.
+
+    :param with_vms: the member's name if that data includes VMs; otherwise ''.
+    """
     give_up = "--data-lost gives them up for good"
     if not with_vms:
         return give_up
@@ -98,16 +101,16 @@ def _of_a_member_that_goes(with_vms: str) -> str:
 
 
 def reaching(error: BlixardError, addresses: Sequence[Address]) -> str:
-    """What to do where no daemon answers, or not this caller."""
+    """Return the hint for an unreachable daemon, or for a caller that the daemon rejects."""
     if error.field == "endpoint" or not addresses:
-        return ""  # said by who could not get there
+        return ""  # the transport's message already explains the problem
     code, address = error.code, addresses[0]
     if code is Code.UNAUTHENTICATED:
         return _HOW_TO_GET_IN
     if code is Code.PERMISSION_DENIED:
         return _denied(error, address)
     if not isinstance(error, Unreachable):
-        # A daemon answered: it is not missing, and has said what is.
+        # A daemon responded, so its message already explains the problem.
         return "blixard status" if error.message.startswith("not ready: ") else ""
     if "certificate" in error.message.lower():
         return "is BLIXARD_CA_FILE (--ca-file) this cluster's CA certificate?"
@@ -125,7 +128,7 @@ def _denied(error: BlixardError, address: Address) -> str:
         return "blixard policy list shows it to admins and auditors"
     if "; it takes role " in error.message:
         return "this token's role may not do that; blixard token create makes one that may"
-    return ""  # of a file, a tenant, or what only the host itself may: the refusal says which
+    return ""  # the message names the file, the tenant, or the host-only action
 
 
 _HOW_TO_GET_IN = (
@@ -135,15 +138,15 @@ _HOW_TO_GET_IN = (
 
 
 _MOVING = re.compile(r" is on its way from \S+ to \S+: wait for operation ([0-9a-f]+)")
-"""How the cluster says that an operation has a VM."""
+"""Matches the error for a VM that is being migrated."""
 _UNDER_WAY = re.compile(r"operation ([0-9a-f]+) \(\w+\) is under way: wait for it")
-"""How it says that another operation with several VMs has to end first."""
+"""Matches the error for another operation on several VMs that must end first."""
 _MOVED = " meanwhile: "
-"""How it says that a guest moved while something was done in it."""
+"""Identifies the error for a VM that migrated during a call into its guest."""
 _FULL = " gives its guests "
-"""How it says that a VM does not fit."""
+"""Identifies the error for a VM that exceeds a node's capacity."""
 _OVERRIDES = "; force overrides that"
-"""How it says that a move is only inadvisable."""
+"""Identifies the error for a migration that fails only an advisory check."""
 
 _LISTINGS = {
     "target_node_id": "blixard cluster status",
@@ -158,11 +161,11 @@ _LISTINGS = {
     "on_node": "blixard cluster status",
     "tenant": "blixard quota list",
 }
-"""Where the names of what a field refers to are listed, by the end of the field's path."""
+"""Maps the last component of a field path to the command that lists valid names."""
 
 
 _NAMES = {"name", "vm_name", "image", "clone_of", "new_name"}
-"""What VMs, images and members are named by, at the end of a field's path."""
+"""The last components of the field paths that name a VM, an image or a member."""
 
 
 async def _not_found(session: Session, error: BlixardError) -> str:
@@ -170,7 +173,7 @@ async def _not_found(session: Session, error: BlixardError) -> str:
     if last in _LISTINGS:
         return _LISTINGS[last]
     if last not in _NAMES:
-        return ""  # a file, a page of a web server, a program in the guest
+        return ""  # for example a file, a URL, or a program in the guest
     if session.member:
         return "blixard cluster status"
     about_image = session.image and (not session.vm or "image" in error.field)
@@ -189,13 +192,13 @@ async def _not_found(session: Session, error: BlixardError) -> str:
     except BlixardError:
         return listing  # the first error is the one to report
     if wanted in names:
-        return ""  # it is there, and the error says why it is not meant
+        return ""  # the name exists, and the message explains the problem
     near = closest(wanted, names)
     return f"did you mean {near}? ({listing})" if near else listing
 
 
 def closest(wanted: str, names: Iterable[str]) -> str:
-    """The name most like `wanted`, or an empty string where none is."""
-    from difflib import get_close_matches  # noqa: PLC0415 - only where something is wrong
+    """Return the name most similar to `wanted`, or '' if none is similar."""
+    from difflib import get_close_matches  # noqa: PLC0415 - needed only after an error
 
     return next(iter(get_close_matches(wanted, sorted(names), n=1, cutoff=0.6)), "")

@@ -1,4 +1,4 @@
-"""``blixard image``: the images that VMs start from."""
+"""``blixard image``: lists, shows, exports, verifies and deletes images."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ async def show(session: Session, reference: Reference) -> None:
     due: tuple[ImageTransfer, ...] = ()
     if image.placing != Placing() or image.damaged_on:
         found = await session.client.image_transfers(name, version=image.version)
-        due = tuple(one for one in found.transfers if one.reason)
+        due = tuple(transfer for transfer in found.transfers if transfer.reason)
     session.show(image, lambda: image_details(image, due))
 
 
@@ -91,7 +91,7 @@ async def verify(
     if bool(reference) == all_:
         raise typer.BadParameter("give an image or --all", param_hint="NAME[:VERSION]")
     if all_:
-        # Names that share their bytes share the verdict.
+        # Images with the same content need to be verified only once.
         known = {image.sha256: image for image in await session.client.images()}
         names = sorted(f"{image.name}:{image.version}" for image in known.values())
     else:
@@ -133,7 +133,7 @@ async def delete(
     for reference, about in under_way.items():
         about.image = reference
     done, failed = await side_by_side(
-        under_way, lambda one: session.client.delete_image(*parts[one])
+        under_way, lambda reference: session.client.delete_image(*parts[reference])
     )
     session.result(list(done.values()), *(f"{reference} is deleted" for reference in done))
     raise_for(failed, list(parts))
@@ -143,7 +143,7 @@ image_copies.add_to(app)
 
 
 async def _verified(session: Session, reference: str) -> str:
-    """What is wrong with an image, or ''."""
+    """Verify an image, and return a description of its damage, or ''."""
     name, version = image_parts(reference)
     last = None
     with transferring(reference, quiet=session.settings.quiet) as report:

@@ -1,4 +1,4 @@
-"""``blixard image share``, ``prefetch``, ``pin`` and the like: on which nodes images are."""
+"""``blixard image share``, ``prefetch``, ``pin`` and related commands: manage image replicas."""
 
 from __future__ import annotations
 
@@ -78,7 +78,8 @@ def add_to(app: typer.Typer) -> None:
         """
         if not (nodes or cancel):
             raise typer.BadParameter("on which nodes? A name, KEY=VALUE or all", param_hint="NODE")
-        # What is newest now need not be what was ordered.
+        # Cancelling needs an explicit version: the newest may not be the version that was
+        # requested.
         parts = _parts(session, reference) if cancel else await chosen(session, reference)
         on = _selectors(nodes or [])
         reply = await session.client.prefetch_image(*parts, on, cancel=cancel)
@@ -138,15 +139,17 @@ def add_to(app: typer.Typer) -> None:
         if cancel:
             name, version = _parts(session, reference)
             changed = await session.client.cancel_image_transfer(name, version, node=node)
-            said = "is cancelled" if changed else "was not under way"
-            session.result({"changed": changed}, f"the transfer of {reference} {said}")
+            status = "is cancelled" if changed else "was not under way"
+            session.result({"changed": changed}, f"the transfer of {reference} {status}")
         elif follow:
             await _follow(session, name, version, node)
         else:
             found = await session.client.image_transfers(name, version=version, node=node)
             _tell_silent(session, found.silent)
             shown = found.transfers
-            session.show_list(shown, [one.image for one in shown], lambda: transfer_table(shown))
+            session.show_list(
+                shown, [transfer.image for transfer in shown], lambda: transfer_table(shown)
+            )
 
     @command(app, "rules")
     async def rules(
@@ -182,15 +185,15 @@ def add_to(app: typer.Typer) -> None:
         if changes:
             wanted = msgspec.convert(changes, ImageRules)
             reply = await session.client.set_image_rules(wanted, list(changes))
-            said = "are changed" if reply.changed else "are as they were"
-            session.result(reply, f"the rules for images {said}")
+            status = "are changed" if reply.changed else "are as they were"
+            session.result(reply, f"the rules for images {status}")
             return
         found = await session.client.image_rules()
         session.show(found, lambda: _rules(found))
 
 
 async def chosen(session: Session, reference: str) -> tuple[str, str]:
-    """Name and version of an image, its newest where none is given: `session.image` says which."""
+    """Return an image's name and version, by default the newest, and set `session.image`."""
     session.image = reference
     name, _, version = reference.partition(":")
     if not version:
@@ -205,16 +208,16 @@ def _parts(session: Session, reference: str) -> tuple[str, str]:
 
 
 def _selectors(nodes: list[str]) -> list[str]:
-    """As the API has them: a shell would take * for the files that are here."""
+    """Translate ``all`` to the API's ``*``, which a shell would expand to file names."""
     return ["*" if node == "all" else node for node in nodes]
 
 
 async def _settled(
     session: Session, reply: ImageReply, reference: str, wait: bool, patience: int | None
 ) -> None:
-    """Show how the copies come, and say where they are then.
+    """If `wait` is set, follow the image's transfers. Then print which nodes have the image.
 
-    :raises BlixardError: where one cannot be had, or not in time.
+    :raises BlixardError: if a transfer fails or times out.
     """
     if wait:
         name, _, version = reference.partition(":")
@@ -222,42 +225,44 @@ async def _settled(
             name, version=version, until_done=True, timeout_seconds=patience or 0
         )
         left: tuple[ImageTransfer, ...] = ()
-        told = set[str]()
+        warned = set[str]()
         with moving(quiet=session.settings.quiet) as show:
             async with aclosing(watched) as items:
                 async for item in items:
                     show(item.transfers)
-                    left = tuple(one for one in item.transfers if one.reason)
-                    for one in left:
-                        if one.lacking_bytes and one.node not in told:
-                            told.add(one.node)
-                            session.note(f"{reference} waits: {one.problem}")
-        for one in sorted(left, key=lambda one: not one.problem):
-            why = one.problem or f"it is {one.phase} after {patience} s"
-            raise BlixardError(Code.UNAVAILABLE, f"{reference} did not come to {one.node}: {why}")
+                    left = tuple(transfer for transfer in item.transfers if transfer.reason)
+                    for transfer in left:
+                        if transfer.lacking_bytes and transfer.node not in warned:
+                            warned.add(transfer.node)
+                            session.note(f"{reference} waits: {transfer.problem}")
+        for transfer in sorted(left, key=lambda transfer: not transfer.problem):
+            why = transfer.problem or f"it is {transfer.phase} after {patience} s"
+            raise BlixardError(
+                Code.UNAVAILABLE, f"{reference} did not come to {transfer.node}: {why}"
+            )
         image = await session.client.image(name, version=version)
         reply = ImageReply(image=image, changed=reply.changed)
     session.result(reply, _said(reply, reference))
 
 
 async def _follow(session: Session, name: str, version: str, node: str) -> None:
-    """Go on until interrupted: a picture on a terminal, else a line for each change of state."""
-    told: dict[tuple[str, str], tuple[TransferPhase, bool]] = {}
+    """Follow transfers until interrupted: progress bars on a terminal, and a line per change."""
+    reported: dict[tuple[str, str], tuple[TransferPhase, bool]] = {}
     watched = session.client.watch_image_transfers(name, version=version, node=node)
     with moving(quiet=session.settings.quiet) as show:
         async with aclosing(watched) as items:
             async for item in items:
                 show(item.transfers)
-                for one in item.transfers:
-                    now = one.phase, one.lacking_bytes > 0
-                    if told.get((one.image, one.node)) != now:
-                        told[one.image, one.node] = now
-                        session.result(one, _line(one))
+                for transfer in item.transfers:
+                    now = transfer.phase, transfer.lacking_bytes > 0
+                    if reported.get((transfer.image, transfer.node)) != now:
+                        reported[transfer.image, transfer.node] = now
+                        session.result(transfer, _line(transfer))
 
 
-def _line(one: ImageTransfer) -> str:
-    why = f" ({one.problem or one.reason})" if one.problem or one.reason else ""
-    return f"{one.image} to {one.node}: {one.phase.value}{why}"
+def _line(transfer: ImageTransfer) -> str:
+    why = f" ({transfer.problem or transfer.reason})" if transfer.problem or transfer.reason else ""
+    return f"{transfer.image} to {transfer.node}: {transfer.phase.value}{why}"
 
 
 def _tell_silent(session: Session, silent: tuple[str, ...]) -> None:
@@ -274,13 +279,13 @@ def _store(found: ListVmImageCopiesReply) -> str:
     headers = ("IMAGES", "SIZE", "SINCE", "STATE", "WHY")
     rows = (
         (
-            " ".join(one.images),
-            format_bytes(one.allocated_bytes),
-            moment(one.since_ms),
-            "damaged" if one.damaged else "ok",
-            one.reason or "may go when room is needed",
+            " ".join(replica.images),
+            format_bytes(replica.allocated_bytes),
+            moment(replica.since_ms),
+            "damaged" if replica.damaged else "ok",
+            replica.reason or "may go when room is needed",
         )
-        for one in found.copies
+        for replica in found.copies
     )
     used, free = format_bytes(found.used_bytes), format_bytes(found.free_bytes)
     return f"{table(headers, rows)} {found.node}: {used} used, {free} free\n"

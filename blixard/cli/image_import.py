@@ -1,4 +1,4 @@
-"""``blixard image import``: from a file, standard input, the node's disk or a URL."""
+"""``blixard image import``: imports from a file, standard input, the node's disk or a URL."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from blixard.model.requests import ImageReply, ImportProgress
 from blixard.model.saved_text import NotText
 from blixard.model.sizes import format_bytes
 
-PASSWORD_VARIABLE = "BLIXARD_SOURCE_PASSWORD"  # noqa: S105 - its name
+PASSWORD_VARIABLE = "BLIXARD_SOURCE_PASSWORD"  # noqa: S105 - a variable name
 
 
 def add_to(app: typer.Typer) -> None:
@@ -151,7 +151,7 @@ async def import_(
 
 
 def is_url(source: str) -> bool:
-    """Whether the text is a URL of any scheme; ``./a://b`` is a file in any case."""
+    """Return whether the text is a URL of any scheme. ``./a://b`` is always a file."""
     return re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", source) is not None
 
 
@@ -171,7 +171,7 @@ def _file_name(source: str) -> str:
 
 
 def _checksum(given: str, file_name: str) -> str:
-    """A checksum as the client takes it: one from a list is picked here, where the list is."""
+    """Return the checksum to pass to the client, looking it up if `given` is a local list."""
     if not given or checksums.is_url(given):
         return given
     if os.path.exists(given):  # noqa: PTH110 - pathlib raises for a name that is too long
@@ -213,7 +213,7 @@ def _login(user: str) -> tuple[str, str]:
         raise typer.BadParameter(
             f"nobody is here to ask for the password: set {PASSWORD_VARIABLE}", param_hint="--user"
         )
-    # The event loop's own handler would leave the question standing at Ctrl-C.
+    # With the event loop's SIGINT handler, Ctrl-C would not interrupt the prompt.
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         return name, getpass.getpass(f"Password of {name}: ")
@@ -224,7 +224,7 @@ def _login(user: str) -> tuple[str, str]:
 
 
 async def _finish(items: AsyncGenerator[ImportProgress, None], report: StepReport) -> ImageReply:
-    """The reply at the end of an import's progress."""
+    """Report an import's progress, and return its final result."""
     last = None
     async with aclosing(items):
         async for item in items:

@@ -1,4 +1,4 @@
-"""Ctrl-C, taken between the steps of the event loop."""
+"""Handles Ctrl-C between the event loop's callbacks."""
 
 from __future__ import annotations
 
@@ -10,37 +10,38 @@ from typing import Any
 
 
 def run(work: Coroutine[Any, Any, None]) -> None:
-    """Run a coroutine, which is cancelled at Ctrl-C so that it cleans up.
+    """Run a coroutine, and cancel it on Ctrl-C so that it can clean up.
 
-    `asyncio.run` alone cancels it from Python's signal handler, which comes amid any callback: one
-    that has just seen a future open then finds it done, and complains (InvalidStateError).
+    Plain `asyncio.run` cancels from Python's signal handler, which can run in the middle of a
+    callback. A callback that has just seen a pending future then finds it done, and raises
+    InvalidStateError.
 
-    :raises KeyboardInterrupt: where it was cancelled so. A second Ctrl-C does not wait for the end.
+    :raises KeyboardInterrupt: after Ctrl-C. A second Ctrl-C does not wait for the cleanup.
     """
     asyncio.run(_interruptible(work) if _may_interrupt() else work)
 
 
 def _may_interrupt() -> bool:
-    """Whether Ctrl-C is ours: a shell's background job ignores it, a thread gets no signals."""
+    """Return whether to handle SIGINT: background jobs ignore it, and threads get no signals."""
     ours = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     return ours and threading.current_thread() is threading.main_thread()
 
 
 async def _interruptible(work: Coroutine[Any, Any, None]) -> None:
-    loop, task, told = asyncio.get_running_loop(), asyncio.current_task(), False
+    loop, task, interrupted = asyncio.get_running_loop(), asyncio.current_task(), False
     assert task is not None
 
     def interrupt() -> None:
-        nonlocal told
-        told = True
-        loop.remove_signal_handler(signal.SIGINT)  # the next one is Python's own
+        nonlocal interrupted
+        interrupted = True
+        loop.remove_signal_handler(signal.SIGINT)  # Python handles a second Ctrl-C
         task.cancel()
 
     loop.add_signal_handler(signal.SIGINT, interrupt)
     try:
         await work
     except asyncio.CancelledError:
-        if told:
+        if interrupted:
             raise KeyboardInterrupt from None
         raise
     finally:

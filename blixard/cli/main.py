@@ -1,4 +1,4 @@
-"""The command's entry: what goes wrong on the way out becomes a line and an exit code."""
+"""Builds the command tree, and turns exceptions into error messages and exit codes."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ from blixard.cli.failures import Failed, OutputLost, SomeFailed
 
 @cache
 def build() -> Any:
-    """The command tree. Made once: the groups are the modules' own, and grow with each making."""
+    """Build the command tree. Cached, because each build would add to the modules' groups again."""
     app = typer.Typer(name="blixard", rich_markup_mode=None, callback=options.root)
     cluster.add_to(app)
     cluster_join.add_to(members.app)
@@ -97,8 +97,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _complain(encodings.not_text(error), "")
         return failures.USAGE
     except OutputLost as lost:
-        # What is still buffered goes nowhere, so that the interpreter does not try again to
-        # write it at exit, and complain.
+        # Discard the buffered output, so that the interpreter does not try to flush it at exit and
+        # report another error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if isinstance(lost.error, BrokenPipeError):
             return failures.BROKEN_PIPE
@@ -121,7 +121,9 @@ def _run(arguments: Sequence[str] | None) -> int:
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)
         hint = f"{context.command_path} --help" if context else "blixard --help"
-        _complain(error.format_message().replace("Value error, ", "", 1), hint)  # pydantic's words
+        _complain(
+            error.format_message().replace("Value error, ", "", 1), hint
+        )  # strip pydantic's prefix
         return error.exit_code
     except typer.Abort:
         _complain("aborted", "")

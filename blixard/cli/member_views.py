@@ -1,4 +1,4 @@
-"""Members and enrolment tokens as people read them."""
+"""Formats members and enrolment tokens."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.model.requests import ListMembersReply
 
 
 def members_details(seen: ListMembersReply) -> str:
-    """Who leads, what the cluster bears, and one line a member."""
+    """Format the leader, the cluster's fault tolerance, and a table of the members."""
     voters = [member for member in seen.members if member.votes]
     needed = len(voters) // 2 + 1
     head = pairs(
@@ -45,7 +45,7 @@ def members_details(seen: ListMembersReply) -> str:
 
 
 def _nobody(members: Sequence[Member], voters: Sequence[Member], needed: int) -> str:
-    """Why the member that was asked knows of no leader: it sees as ready itself alone."""
+    """Explain why the responding member knows no leader. It sees only itself as ready."""
     silent = [member for member in members if member.state is MemberState.UNREACHABLE]
     if len(members) > 1 and len(silent) == len(members) - 1:
         return (
@@ -62,33 +62,33 @@ def _spare(voters: Sequence[Member], needed: int) -> str:
 
 
 def _role(member: Member) -> str:
-    """What a member is now, and what it is to be where that differs."""
+    """Format a member's current role, and its desired role if that differs."""
     now = "agent" if member.role is MemberRole.AGENT else "learner"
     now = "voter" if member.votes else now
     return now if now == member.role.value else f"{now}, to be {member.role.value}"
 
 
 def enrolment_table(enrolments: Iterable[Enrolment], now_ms: int) -> str:
-    """One line a token."""
+    """Format enrolment tokens as a table."""
     headers = ("ID", "MAKES", "STATE", "USES LEFT", "CREATED", "EXPIRES")
     return table(
         headers,
         (
             (
-                one.id,
-                one.role.value,
-                enrolment_state(one, now_ms),
-                str(one.uses_left),
-                moment(one.created_at_ms),
-                moment(one.expires_at_ms),
+                enrolment.id,
+                enrolment.role.value,
+                enrolment_state(enrolment, now_ms),
+                str(enrolment.uses_left),
+                moment(enrolment.created_at_ms),
+                moment(enrolment.expires_at_ms),
             )
-            for one in enrolments
+            for enrolment in enrolments
         ),
     )
 
 
 def enrolment_state(enrolment: Enrolment, now_ms: int) -> str:
-    """Whether hosts can join by a token."""
+    """Return an enrolment token's state: active, used up, expired or revoked."""
     if enrolment.revoked:
         return "revoked"
     if not enrolment.uses_left:

@@ -1,4 +1,4 @@
-"""``blixard cluster``: who belongs to the cluster, who may join, and a copy of its state."""
+"""``blixard cluster``: manages members and enrolment tokens, and backs up the cluster's state."""
 
 from __future__ import annotations
 
@@ -93,13 +93,13 @@ async def locate(
     member does not answer there; it is looked for there all the same.
     """
     known = {member.name: member.address for member in (await session.client.members()).members}
-    told = []
+    results = []
     for name, place in mapping(places, "NAME=ADDRESS").items():
         session.member, address = name, with_port(place, known.get(name, ""))
         reply = await session.client.locate_member(name, address)
-        told.append({"name": name, "address": address, "error": reply.error})
-    session.show(told, lambda: "".join(map(_located, told)))
-    if any(one["error"] for one in told):
+        results.append({"name": name, "address": address, "error": reply.error})
+    session.show(results, lambda: "".join(map(_located, results)))
+    if any(result["error"] for result in results):
         raise typer.Exit(FAILED)
 
 
@@ -192,8 +192,10 @@ async def list_(
     found = await session.client.enrolments()
     now_ms = time.time_ns() // 1_000_000
     if not all_:
-        found = tuple(one for one in found if enrolment_state(one, now_ms) == "active")
-    session.show_list(found, [one.id for one in found], lambda: enrolment_table(found, now_ms))
+        found = tuple(record for record in found if enrolment_state(record, now_ms) == "active")
+    session.show_list(
+        found, [record.id for record in found], lambda: enrolment_table(found, now_ms)
+    )
 
 
 @command(tokens, "revoke", asks="Revoke enrolment token {token_id}")

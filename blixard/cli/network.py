@@ -1,4 +1,4 @@
-"""``blixard network``: what VMs can be connected to, and the option that says it."""
+"""``blixard network``: lists the networks for VMs. Also defines the --nic option."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ class Network(Value, frozen=True):
 
 
 def nic(text: str) -> NicSpec:
-    """An interface from ``network=NAME,mac=MAC,address=ADDRESS``.
+    """Parse an interface from ``network=NAME,mac=MAC,address=ADDRESS``.
 
-    :raises typer.BadParameter: for anything else.
+    :raises typer.BadParameter: if the text is invalid.
     """
     found = NicSpec()
     for part in filter(None, text.split(",")):
@@ -53,7 +53,7 @@ def nic(text: str) -> NicSpec:
 
 
 def forward(text: str) -> Forward:
-    """A forward from ``[ADDRESS:]HOST_PORT:GUEST_PORT``. :raises typer.BadParameter: for others."""
+    """Parse a port forward from ``[ADDRESS:]HOST_PORT:GUEST_PORT``, or raise BadParameter."""
     match = _FORWARD.fullmatch(text.strip())
     if match is None:
         raise typer.BadParameter(
@@ -80,11 +80,11 @@ Nics = Annotated[
 async def list_(session: Session) -> None:
     """List networks and the nodes that have them."""
     found = networks((await session.client.nodes()).nodes)
-    session.show_list(found, [one.name for one in found], lambda: network_table(found))
+    session.show_list(found, [network.name for network in found], lambda: network_table(found))
 
 
 def networks(nodes: Iterable[Node]) -> list[Network]:
-    """The networks of the nodes: built-in ones first, then by name."""
+    """Return the nodes' networks: the built-in networks first, then the others by name."""
     having: dict[str, list[str]] = {}
     for node in nodes:
         for name in node.networks:
@@ -97,6 +97,6 @@ def networks(nodes: Iterable[Node]) -> list[Network]:
 
 
 def network_table(found: Iterable[Network]) -> str:
-    """One line a network."""
-    rows = ((one.name, one.kind, ", ".join(one.nodes)) for one in found)
+    """Format networks as a table."""
+    rows = ((network.name, network.kind, ", ".join(network.nodes)) for network in found)
     return table(("NAME", "KIND", "NODES"), rows)

@@ -1,4 +1,4 @@
-"""``blixard node``: which nodes take VMs, and how full they are."""
+"""``blixard node``: lists, shows, cordons and uncordons nodes."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why, for 
 async def list_(session: Session) -> None:
     """List the nodes: whether each takes VMs, and how full it is."""
     found = (await session.client.nodes()).nodes
-    session.show_list(found, [one.name for one in found], lambda: node_table(found))
+    session.show_list(found, [node.name for node in found], lambda: node_table(found))
 
 
 @command(app, "show")
 async def show(session: Session, name: Name) -> None:
     """Show everything about a node."""
     session.member = name
-    found = {one.name: one for one in (await session.client.nodes()).nodes}
+    found = {node.name: node for node in (await session.client.nodes()).nodes}
     if name not in found:
         raise BlixardError(Code.NOT_FOUND, f"there is no node {name}", field="name")
     session.show(found[name], lambda: node_details(found[name]))

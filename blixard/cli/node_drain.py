@@ -1,4 +1,4 @@
-"""``blixard node drain``, ``plan`` and ``return``: a node's VMs go elsewhere, and come back."""
+"""``blixard node drain``, ``plan`` and ``return``: migrate a node's VMs away and back."""
 
 from __future__ import annotations
 
@@ -140,10 +140,10 @@ def add_to(app: typer.Typer) -> None:
 async def followed(
     session: Session, reply: PlanReply, nothing: str, *, dry_run: bool, detach: bool = False
 ) -> None:
-    """Show what came of a wish to move several VMs: watch it to its end, unless it is told not to.
+    """Show an operation on several VMs, and follow it to its end unless `detach` or `dry_run`.
 
-    :param nothing: what to say where no VM is to move.
-    :raises BlixardError: why it failed.
+    :param nothing: the message to print if no VM has to migrate.
+    :raises BlixardError: if the operation fails.
     """
     planned = reply.operation
     if planned is None:
@@ -152,11 +152,11 @@ async def followed(
     if dry_run and not planned.id:
         session.show(planned, lambda: "" if session.settings.quiet else plan_text(planned))
         return
-    one = planned
+    operation = planned
     if not reply.changed:
-        session.note(f"that is under way already, as operation {one.id}")
+        session.note(f"that is under way already, as operation {operation.id}")
     if detach or dry_run:
-        session.result(one, goes_on(one))
+        session.result(operation, goes_on(operation))
         return
     vms = Told()
 
@@ -165,5 +165,5 @@ async def followed(
             session.say(line)
 
     with watching(session, None, tell) as watch:
-        one = await watch.end(one)
-    session.result(one, outcome(one))
+        operation = await watch.end(operation)
+    session.result(operation, outcome(operation))

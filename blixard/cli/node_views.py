@@ -1,4 +1,4 @@
-"""Nodes as people read them."""
+"""Formats nodes."""
 
 from __future__ import annotations
 
@@ -12,74 +12,74 @@ from blixard.model.sizes import format_bytes, format_mib
 
 
 def node_table(nodes: Iterable[Node]) -> str:
-    """One line a node: whether it takes VMs, and how full it is."""
+    """Format nodes as a table, with each node's state and usage."""
     return table(
         ("NAME", "STATE", "VMS", "MEMORY", "VCPUS", "DISK FREE", "VERSION", "WHY"),
         (
             (
-                one.name,
-                state(one),
-                str(one.vms),
-                memory(one),
-                vcpus(one),
-                disk(one),
-                one.version,
-                one.reason,
+                node.name,
+                state(node),
+                str(node.vms),
+                memory(node),
+                vcpus(node),
+                disk(node),
+                node.version,
+                node.reason,
             )
-            for one in nodes
+            for node in nodes
         ),
     )
 
 
-def node_details(one: Node) -> str:
-    """Everything about one node."""
+def node_details(node: Node) -> str:
+    """Format all details of a node."""
     return pairs(
         (
-            ("name", one.name),
-            ("state", state(one)),
-            ("why", one.reason),
-            ("silent since", moment(one.silent_since_ms) if one.silent_since_ms else ""),
-            ("vms", str(one.vms)),
-            ("memory taken", memory(one)),
-            ("vcpus taken", vcpus(one)),
-            ("disk free", disk(one)),
-            ("host", f"{one.cpus} CPUs, {format_mib(one.memory_mib)}"),
-            ("labels", mapping(one.labels)),
-            ("networks", ", ".join(one.networks)),
-            ("address", one.address),
-            ("accelerator", one.accelerator),
-            ("hypervisor", one.hypervisor),
-            ("version", one.version),
+            ("name", node.name),
+            ("state", state(node)),
+            ("why", node.reason),
+            ("silent since", moment(node.silent_since_ms) if node.silent_since_ms else ""),
+            ("vms", str(node.vms)),
+            ("memory taken", memory(node)),
+            ("vcpus taken", vcpus(node)),
+            ("disk free", disk(node)),
+            ("host", f"{node.cpus} CPUs, {format_mib(node.memory_mib)}"),
+            ("labels", mapping(node.labels)),
+            ("networks", ", ".join(node.networks)),
+            ("address", node.address),
+            ("accelerator", node.accelerator),
+            ("hypervisor", node.hypervisor),
+            ("version", node.version),
         )
     )
 
 
-def state(one: Node) -> str:
-    """Whether it takes VMs, and whether it answers."""
-    return f"{one.state.value}, silent" if one.silent_since_ms else one.state.value
+def state(node: Node) -> str:
+    """Format a node's state, and mark it if it is unreachable."""
+    return f"{node.state.value}, silent" if node.silent_since_ms else node.state.value
 
 
-def state_line(one: Node) -> str:
-    """What a change of that has led to."""
-    if one.state is NodeState.ACTIVE:
-        return f"{one.name} takes VMs"
-    empty = "; no guest is on there" if one.state is NodeState.DRAINED else ""
-    return f"{one.name} takes no new VMs, and starts none{empty}"
+def state_line(node: Node) -> str:
+    """Format the result of a cordon or uncordon."""
+    if node.state is NodeState.ACTIVE:
+        return f"{node.name} takes VMs"
+    empty = "; no guest is on there" if node.state is NodeState.DRAINED else ""
+    return f"{node.name} takes no new VMs, and starts none{empty}"
 
 
-def memory(one: Node) -> str:
-    """What guests take of the most that they may."""
-    return f"{format_mib(one.load.memory_mib)} of {format_mib(one.load.most_memory_mib)}"
+def memory(node: Node) -> str:
+    """Format a node's allocated memory and its limit."""
+    return f"{format_mib(node.load.memory_mib)} of {format_mib(node.load.most_memory_mib)}"
 
 
-def vcpus(one: Node) -> str:
-    """Likewise."""
-    return f"{one.load.vcpus} of {one.load.most_vcpus}"
+def vcpus(node: Node) -> str:
+    """Format a node's allocated vCPUs and its limit."""
+    return f"{node.load.vcpus} of {node.load.most_vcpus}"
 
 
-def disk(one: Node) -> str:
-    """What is free of how much; nothing where the node has not said it."""
-    if not one.load.disk_mib:
+def disk(node: Node) -> str:
+    """Format a node's free and total disk space. Return '' if the node has not reported them."""
+    if not node.load.disk_mib:
         return ""
-    free, size = one.load.free_disk_mib << 20, one.load.disk_mib << 20
+    free, size = node.load.free_disk_mib << 20, node.load.disk_mib << 20
     return f"{format_bytes(free)} of {format_bytes(size)}"

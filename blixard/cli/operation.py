@@ -1,4 +1,4 @@
-"""``blixard operation``: long work that the cluster keeps, such as the moves of VMs."""
+"""``blixard operation``: lists, follows, cancels and resolves long-running operations."""
 
 from __future__ import annotations
 
@@ -57,33 +57,33 @@ async def list_(
 ) -> None:
     """List operations, the newest first."""
     found = await session.client.operations(vm=vm, node=node, running=running, tenant=tenant)
-    session.show_list(found, [one.id for one in found], lambda: operation_table(found))
+    session.show_list(found, [operation.id for operation in found], lambda: operation_table(found))
 
 
 @command(app, "show")
 async def show(session: Session, which: Which) -> None:
     """Show everything about an operation."""
-    one = await session.client.operation(await _id(session, which))
-    session.show(one, lambda: operation_details(one))
+    operation = await session.client.operation(await _id(session, which))
+    session.show(operation, lambda: operation_details(operation))
 
 
 @command(app, "follow")
 async def follow(session: Session, which: Which, patience: Patience = None) -> None:
     """Watch an operation to its end. Ctrl-C ends the watching alone."""
-    one = await session.client.operation(await _id(session, which))
-    told: list[tuple[OperationState, str]] = []
+    operation = await session.client.operation(await _id(session, which))
+    reported: list[tuple[OperationState, str]] = []
     vms = Told()
 
     def tell(now: Operation) -> None:
         for line in vms.lines(now):
             session.say(line)
-        if (now.state, now.message) not in told[-1:] and now.state not in ENDED:
-            told.append((now.state, now.message))
+        if (now.state, now.message) not in reported[-1:] and now.state not in ENDED:
+            reported.append((now.state, now.message))
             session.result(now, step_line(now))
 
     with watching(session, patience, tell) as watch:
-        one = await watch.end(one)
-    session.result(one, outcome(one))
+        operation = await watch.end(operation)
+    session.result(operation, outcome(operation))
 
 
 @command(app, "cancel")
@@ -99,19 +99,23 @@ async def cancel(
 
     Of one with several VMs nothing new begins; a node that was being drained takes VMs again.
     """
-    one = await session.client.cancel_operation(await _id(session, which))
-    if one.waits_for:
-        session.note(step_line(one))
+    operation = await session.client.cancel_operation(await _id(session, which))
+    if operation.waits_for:
+        session.note(step_line(operation))
     if wait:
-        with waiting(f"cancelling {one.id}", quiet=session.settings.quiet):
-            one = await session.client.wait_operation(one.id, timeout_seconds=limit(patience))
-        if one.state is OperationState.COMPLETED:
-            raise BlixardError(Code.FAILED_PRECONDITION, f"that came too late: {outcome(one)}")
-    if is_plan(one):
-        session.result(one, outcome(one) if wait else f"{title(one)} is to end")
+        with waiting(f"cancelling {operation.id}", quiet=session.settings.quiet):
+            operation = await session.client.wait_operation(
+                operation.id, timeout_seconds=limit(patience)
+            )
+        if operation.state is OperationState.COMPLETED:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION, f"that came too late: {outcome(operation)}"
+            )
+    if is_plan(operation):
+        session.result(operation, outcome(operation) if wait else f"{title(operation)} is to end")
         return
-    said = "stays" if wait else "is to stay"
-    session.result(one, f"{one.name} {said} on {one.source}")
+    verb = "stays" if wait else "is to stay"
+    session.result(operation, f"{operation.name} {verb} on {operation.source}")
 
 
 @command(
@@ -136,16 +140,14 @@ async def resolve(
 
     Look at the host itself, or cut its power. If it runs, two copies of the VM do.
     """
-    one = await session.client.resolve_operation(await _id(session, which), host_is_off=True)
+    operation = await session.client.resolve_operation(await _id(session, which), host_is_off=True)
     with watching(session, patience) as watch:
-        one = await watch.end(one)
-    session.result(one, f"{one.name} runs on {one.target}")
+        operation = await watch.end(operation)
+    session.result(operation, f"{operation.name} runs on {operation.target}")
 
 
 async def _id(session: Session, which: str) -> str:
-    """The id of an operation that is given by that, or by what it moved last: a VM, or those of a
-    node.
-    """
+    """Return an operation's ID, given the ID itself, or a VM or node for its newest operation."""
     if _ID.fullmatch(which):
         return which
     found = await session.client.operations(vm=which)

@@ -1,4 +1,4 @@
-"""Operations as people see them: a table, a picture that moves, and what became of them."""
+"""Formats operations as tables, progress bars and result messages."""
 
 from __future__ import annotations
 
@@ -20,144 +20,164 @@ _WAYS = {
 
 
 def operation_table(operations: Sequence[Operation]) -> str:
-    """One line an operation."""
+    """Format operations as a table."""
     headers = ("ID", "VM", "FROM", "TO", "STATE", "COPIED", "LEFT", "BEGUN", "MESSAGE")
     return owned(
         headers,
         (
             (
-                one.id,
-                f"{plan_views.done_of(one)}" if is_plan(one) else one.name,
-                one.source,
-                one.target,
-                state(one),
-                "" if one.state in ENDED else amount(one),
-                roughly(one.seconds_left) if one.seconds_left else "",
-                moment(one.created_at_ms),
-                one.message,
+                operation.id,
+                f"{plan_views.done_of(operation)}" if is_plan(operation) else operation.name,
+                operation.source,
+                operation.target,
+                state(operation),
+                "" if operation.state in ENDED else amount(operation),
+                roughly(operation.seconds_left) if operation.seconds_left else "",
+                moment(operation.created_at_ms),
+                operation.message,
             )
-            for one in operations
+            for operation in operations
         ),
-        (one.tenant for one in operations),
+        (operation.tenant for operation in operations),
     )
 
 
-def is_plan(one: Operation) -> bool:
-    """Whether it is about several VMs."""
-    return one.kind is not OperationKind.MIGRATE_VM
+def is_plan(operation: Operation) -> bool:
+    """Return whether the operation covers several VMs."""
+    return operation.kind is not OperationKind.MIGRATE_VM
 
 
-def operation_details(one: Operation) -> str:
-    """Everything about one operation."""
-    progress, over = one.progress, one.state in ENDED
-    stands = f"{progress.downtime_ms} ms" if progress.downtime_ms else ""
+def operation_details(operation: Operation) -> str:
+    """Format all details of an operation."""
+    progress, over = operation.progress, operation.state in ENDED
+    downtime = f"{progress.downtime_ms} ms" if progress.downtime_ms else ""
     shown = pairs(
         (
-            ("id", one.id),
-            ("what", plan_views.title(one) if is_plan(one) else ""),
-            ("vm", one.name),
-            ("tenant", one.tenant),
-            ("from", one.source),
-            ("to", one.target),
-            ("how", "" if is_plan(one) else _WAYS[one.way]),
-            ("part of", one.part_of),
-            ("state", state(one)),
-            ("waits for", one.waits_for),
-            ("message", one.message),
-            *(("note", note) for note in one.notes),
-            ("copied", amount(one)),
-            ("rate", rate(one)),
-            ("time left", roughly(one.seconds_left) if one.seconds_left else ""),
-            ("guest stood still" if over else "guest will stand still", stands),
-            ("asked for by", one.principal),
-            ("begun", moment(one.created_at_ms)),
-            ("ended" if over else "in this state since", moment(one.since_ms)),
+            ("id", operation.id),
+            ("what", plan_views.title(operation) if is_plan(operation) else ""),
+            ("vm", operation.name),
+            ("tenant", operation.tenant),
+            ("from", operation.source),
+            ("to", operation.target),
+            ("how", "" if is_plan(operation) else _WAYS[operation.way]),
+            ("part of", operation.part_of),
+            ("state", state(operation)),
+            ("waits for", operation.waits_for),
+            ("message", operation.message),
+            *(("note", note) for note in operation.notes),
+            ("copied", amount(operation)),
+            ("rate", rate(operation)),
+            ("time left", roughly(operation.seconds_left) if operation.seconds_left else ""),
+            ("guest stood still" if over else "guest will stand still", downtime),
+            ("asked for by", operation.principal),
+            ("begun", moment(operation.created_at_ms)),
+            ("ended" if over else "in this state since", moment(operation.since_ms)),
         )
     )
-    return f"{shown}\n{plan_views.steps_table(one)}" if is_plan(one) else shown
+    return f"{shown}\n{plan_views.steps_table(operation)}" if is_plan(operation) else shown
 
 
-def state(one: Operation) -> str:
-    """How far it is, in a word, and whether it is to end."""
-    return f"{one.state.value}, to be cancelled" if one.cancelling else one.state.value
+def state(operation: Operation) -> str:
+    """Format an operation's state, and whether it is being cancelled."""
+    return (
+        f"{operation.state.value}, to be cancelled"
+        if operation.cancelling
+        else operation.state.value
+    )
 
 
-def amount(one: Operation) -> str:
-    """What is copied, of how much."""
-    done, total = one.progress.bytes_done, one.progress.bytes_total
+def amount(operation: Operation) -> str:
+    """Format the bytes copied and the total."""
+    done, total = operation.progress.bytes_done, operation.progress.bytes_total
     return f"{format_bytes(done)} of {format_bytes(total)}" if total else ""
 
 
-def rate(one: Operation) -> str:
-    """How fast it goes, while it does."""
-    speed = one.progress.bytes_per_second
-    return f"{format_bytes(speed)}/s" if speed and one.state not in ENDED else ""
+def rate(operation: Operation) -> str:
+    """Format the transfer rate of an operation that is still running."""
+    speed = operation.progress.bytes_per_second
+    return f"{format_bytes(speed)}/s" if speed and operation.state not in ENDED else ""
 
 
 def picture(operations: Iterable[Operation]) -> str:
-    """A line with a bar for each."""
+    """Format a progress bar for each operation."""
     return "\n".join(map(_line, operations))
 
 
-def _line(one: Operation) -> str:
-    if is_plan(one):
-        return plan_views.picture(one)
-    progress = one.progress
+def _line(operation: Operation) -> str:
+    if is_plan(operation):
+        return plan_views.picture(operation)
+    progress = operation.progress
     percent = min(100, 100 * progress.bytes_done // max(1, progress.bytes_total))
     parts = [
-        amount(one),
-        rate(one),
-        f"{roughly(one.seconds_left)} left" if one.seconds_left else "",
+        amount(operation),
+        rate(operation),
+        f"{roughly(operation.seconds_left)} left" if operation.seconds_left else "",
     ]
-    step = state(one) if one.cancelling and not one.waits_for else one.message or one.state.value
-    told = ", ".join(filter(None, (step, *parts)))
-    return f"{one.name} → {one.target}  {bar_of(percent)} {percent:3} %  {told}"
+    step = (
+        state(operation)
+        if operation.cancelling and not operation.waits_for
+        else operation.message or operation.state.value
+    )
+    status = ", ".join(filter(None, (step, *parts)))
+    return f"{operation.name} → {operation.target}  {bar_of(percent)} {percent:3} %  {status}"
 
 
-def step_line(one: Operation) -> str:
-    """How far it is, for a log."""
-    why = f" ({one.message})" if one.message else ""
-    if is_plan(one):
-        return f"{plan_views.title(one)}: {state(one)}{why}"
-    return f"{one.name} from {one.source} to {one.target}: {state(one)}{why}"
+def step_line(operation: Operation) -> str:
+    """Format an operation's state as a log line."""
+    why = f" ({operation.message})" if operation.message else ""
+    if is_plan(operation):
+        return f"{plan_views.title(operation)}: {state(operation)}{why}"
+    return (
+        f"{operation.name} from {operation.source} to {operation.target}: {state(operation)}{why}"
+    )
 
 
-def plan_lines(one: Operation) -> list[str]:
-    """What a dry run found."""
-    total, seconds = one.progress.bytes_total, one.seconds_left
+def plan_lines(operation: Operation) -> list[str]:
+    """Format the result of a migration's dry run."""
+    total, seconds = operation.progress.bytes_total, operation.seconds_left
     size = f": {format_bytes(total)}" if total else ""
     time = f", about {roughly(seconds)}" if seconds else ""
-    head = f"{one.name} would move from {one.source} to {one.target}, {_WAYS[one.way]}{size}{time}"
-    return [head, *(f"  {note}" for note in one.notes)]
+    head = (
+        f"{operation.name} would move from {operation.source} to {operation.target}, "
+        f"{_WAYS[operation.way]}{size}{time}"
+    )
+    return [head, *(f"  {note}" for note in operation.notes)]
 
 
-def begun_line(one: Operation) -> str:
-    """That it has begun, and how to watch it."""
+def begun_line(operation: Operation) -> str:
+    """Format the message that a migration has started, with the command to follow it."""
     return (
-        f"{one.name} is on its way from {one.source} to {one.target}: "
-        f"blixard operation follow {one.id}"
+        f"{operation.name} is on its way from {operation.source} to {operation.target}: "
+        f"blixard operation follow {operation.id}"
     )
 
 
-def goes_on(one: Operation) -> str:
-    """That an operation is not over, and what can be done about it."""
-    if is_plan(one):
-        return plan_views.goes_on(one)
+def goes_on(operation: Operation) -> str:
+    """Format the message that an operation is still running, with how to follow or cancel it."""
+    if is_plan(operation):
+        return plan_views.goes_on(operation)
     return (
-        f"{one.name} is still on its way to {one.target}: blixard operation follow {one.id} shows "
-        f"how far it is, blixard operation cancel {one.id} keeps it on {one.source}"
+        f"{operation.name} is still on its way to {operation.target}: "
+        f"blixard operation follow {operation.id} shows "
+        f"how far it is, blixard operation cancel {operation.id} keeps it on {operation.source}"
     )
 
 
-def outcome(one: Operation) -> str:
-    """What became of it, in one line."""
-    if is_plan(one):
-        return plan_views.outcome(one)
-    if one.state is not OperationState.COMPLETED:
-        ended = "failed" if one.state is OperationState.FAILED else "was cancelled"
-        why = f": {one.message}" if one.message else ""
-        return f"{one.name} stays on {one.source}, its move to {one.target} {ended}{why}"
-    took = (one.since_ms - one.created_at_ms) / 1000
-    still = one.progress.downtime_ms / 1000 if one.way is MigrationWay.LIVE else 0
-    stood = f"; its guest stood still for {still:.2f} s" if still else ""
-    return f"{one.name} moved from {one.source} to {one.target} in {took:.1f} s{stood}"
+def outcome(operation: Operation) -> str:
+    """Format an operation's result as one line."""
+    if is_plan(operation):
+        return plan_views.outcome(operation)
+    if operation.state is not OperationState.COMPLETED:
+        ended = "failed" if operation.state is OperationState.FAILED else "was cancelled"
+        why = f": {operation.message}" if operation.message else ""
+        return (
+            f"{operation.name} stays on {operation.source}, "
+            f"its move to {operation.target} {ended}{why}"
+        )
+    took = (operation.since_ms - operation.created_at_ms) / 1000
+    downtime = operation.progress.downtime_ms / 1000 if operation.way is MigrationWay.LIVE else 0
+    paused = f"; its guest stood still for {downtime:.2f} s" if downtime else ""
+    return (
+        f"{operation.name} moved from {operation.source} to {operation.target} "
+        f"in {took:.1f} s{paused}"
+    )

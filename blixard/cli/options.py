@@ -1,4 +1,4 @@
-"""Options that every command takes, before or after its name, and how a command is run."""
+"""Registers commands, and defines the shared options, accepted before or after a command's name."""
 
 from __future__ import annotations
 
@@ -50,11 +50,11 @@ def command(
     [Callable[Concatenate[Session, P], Awaitable[None]]],
     Callable[Concatenate[Session, P], Awaitable[None]],
 ]:
-    """Register a coroutine function as a command. Its first parameter is its Session.
+    """Return a decorator that registers a coroutine as a command. Its first parameter is a Session.
 
-    :param asks: the question to ask first, with the command's arguments in braces; the command
-        then takes --yes. A dry run asks nothing.
-    :param asks_with: the flag with which alone it asks.
+    :param asks: a confirmation question, with the command's arguments in braces. The command then
+        accepts --yes. A dry run skips the question.
+    :param asks_with: if given, the question is asked only when this flag is set.
     :param resolves: fills in the arguments that only the cluster knows, before the question.
     """
 
@@ -127,7 +127,7 @@ def root(
 
 
 def _signature(body: Callable[..., object], *, asks: bool) -> inspect.Signature:
-    """The signature of `body` with a Context for its Session, and the shared options."""
+    """Return the signature of `body`, with a Context for its Session, plus the shared options."""
     signature = inspect.signature(body, eval_str=True)
     own = list(signature.parameters.values())[1:]
     if pairs.LABEL in signature.parameters:

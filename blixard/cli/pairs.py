@@ -1,7 +1,7 @@
-"""``a=b,c=d`` on the command line.
+"""Handles ``a=b,c=d`` on the command line.
 
-``--label a=b,c=d`` has always been one label with a comma in its value. It stays that, with a
-warning, and ``--labels`` beside each ``--label`` takes several.
+For compatibility, ``--label a=b,c=d`` is one label with a comma in its value, and causes a warning.
+Every command with ``--label`` also has ``--labels``, which accepts several pairs.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SEVERAL = re.compile(r"[^=]+=[^,=]*(,\s*[\w./-]+\s*=[^,=]*)+")
 
 
 def warnings(given: Mapping[str, Any]) -> Iterator[str]:
-    """One for each KEY=VALUE of a command's arguments that looks like several."""
+    """Yield a warning for each KEY=VALUE argument that looks like several pairs."""
     for name, advice in _OPTIONS.items():
         for item in given.get(name) or ():
             if _SEVERAL.fullmatch(item):
@@ -40,7 +40,7 @@ def warnings(given: Mapping[str, Any]) -> Iterator[str]:
 
 
 def with_labels(given: Mapping[str, Any]) -> dict[str, Any]:
-    """A command's arguments, with the pairs of --labels among those of --label."""
+    """Return a command's arguments, with the pairs of --labels merged into --label."""
     rest = dict(given)
     if LABEL not in rest:
         return rest

@@ -1,4 +1,4 @@
-"""A command's coroutine, run from its start to what ends it."""
+"""Runs a command's coroutine, and translates its errors."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ def perform(
 ) -> None:
     """Run a command's coroutine.
 
-    :raises Failed: for an operating error, with a hint.
-    :raises SomeFailed: for several.
-    :raises OutputLost: where standard output cannot be written.
+    :raises Failed: for an operational error, with a hint.
+    :raises SomeFailed: for errors of several targets.
+    :raises OutputLost: if standard output cannot be written.
     """
     try:
         interrupts.run(_perform(Session(settings), body, arguments))

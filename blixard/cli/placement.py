@@ -1,4 +1,4 @@
-"""``blixard cluster placement``: how full nodes may be, and which of them gets a VM."""
+"""``blixard cluster placement``: shows and changes the overcommit limits and the strategy."""
 
 from __future__ import annotations
 

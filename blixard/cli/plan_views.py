@@ -1,4 +1,4 @@
-"""Operations with several VMs as people see them: drains, returns, balancing."""
+"""Formats operations on several VMs: drain, return and rebalance."""
 
 from __future__ import annotations
 
@@ -30,111 +30,124 @@ _MOVES = frozenset({PlannedWay.LIVE, PlannedWay.OFFLINE, PlannedWay.RESTART})
 _OVER = frozenset({StepState.DONE, StepState.FAILED})
 
 
-def title(one: Operation) -> str:
-    """What an operation does, in a few words."""
+def title(operation: Operation) -> str:
+    """Return a short description of an operation."""
     return {
-        OperationKind.MIGRATE_VM: f"move of {one.name}",
-        OperationKind.DRAIN_NODE: f"drain of {one.source}",
-        OperationKind.RETURN_VMS: f"return of VMs to {one.target}",
+        OperationKind.MIGRATE_VM: f"move of {operation.name}",
+        OperationKind.DRAIN_NODE: f"drain of {operation.source}",
+        OperationKind.RETURN_VMS: f"return of VMs to {operation.target}",
         OperationKind.BALANCE_CLUSTER: "balancing",
-    }[one.kind]
+    }[operation.kind]
 
 
-def done_of(one: Operation) -> str:
-    """How many of its VMs are done with."""
-    over = sum(step.state in _OVER for step in one.steps)
-    return f"{over} of {len(one.steps)} VMs"
+def done_of(operation: Operation) -> str:
+    """Format how many of an operation's VMs are finished."""
+    over = sum(step.state in _OVER for step in operation.steps)
+    return f"{over} of {len(operation.steps)} VMs"
 
 
-def steps_table(one: Operation) -> str:
-    """One line a VM, with the reason; with how far each is, where it has begun."""
+def steps_table(operation: Operation) -> str:
+    """Format the steps as a table. The STATE column appears only if the operation has started."""
     return table(
-        ("VM", "HOW", "TO", "SIZE", *(("STATE",) if one.id else ()), "WHY"),
+        ("VM", "HOW", "TO", "SIZE", *(("STATE",) if operation.id else ()), "WHY"),
         (
             (
                 step.name,
                 _WAYS[step.way],
                 step.target,
                 format_bytes(step.bytes) if step.bytes else "",
-                *((step.state.value,) if one.id else ()),
+                *((step.state.value,) if operation.id else ()),
                 step.reason,
             )
-            for step in one.steps
+            for step in operation.steps
         ),
     )
 
 
-def plan_text(one: Operation) -> str:
-    """What a dry run found."""
-    ways = Counter(step.way in _MOVES for step in one.steps)
-    size = f", {format_bytes(one.progress.bytes_total)}" if one.progress.bytes_total else ""
-    time = f", about {roughly(one.seconds_left)}" if one.seconds_left else ""
+def plan_text(operation: Operation) -> str:
+    """Format the result of a dry run."""
+    ways = Counter(step.way in _MOVES for step in operation.steps)
+    size = (
+        f", {format_bytes(operation.progress.bytes_total)}"
+        if operation.progress.bytes_total
+        else ""
+    )
+    time = f", about {roughly(operation.seconds_left)}" if operation.seconds_left else ""
     stay = f"; {_vms(ways[False])} would not" if ways[False] else ""
-    return f"{title(one)}: {_vms(ways[True])} would move{size}{time}{stay}\n{steps_table(one)}"
+    return (
+        f"{title(operation)}: {_vms(ways[True])} would move{size}{time}{stay}\n"
+        f"{steps_table(operation)}"
+    )
 
 
-def picture(one: Operation) -> str:
-    """A bar for the whole, and a line for each VM that is under way."""
-    progress = one.progress
+def picture(operation: Operation) -> str:
+    """Format an overall progress bar, and a line for each running step."""
+    progress = operation.progress
     percent = min(100, 100 * progress.bytes_done // max(1, progress.bytes_total))
     rate = progress.bytes_per_second
     parts = (
-        done_of(one),
+        done_of(operation),
         f"{format_bytes(rate)}/s" if rate else "",
-        f"{roughly(one.seconds_left)} left" if one.seconds_left else "",
+        f"{roughly(operation.seconds_left)} left" if operation.seconds_left else "",
     )
-    told = ", ".join(filter(None, parts))
-    running = [step for step in one.steps if step.state is StepState.RUNNING]
+    status = ", ".join(filter(None, parts))
+    running = [step for step in operation.steps if step.state is StepState.RUNNING]
     lines = [f"  {step.name} → {step.target or _WAYS[step.way]}" for step in running]
-    if not running and one.message:
-        lines = [f"  {one.message}"]
-    return "\n".join([f"{title(one)}  {bar_of(percent)} {percent:3} %  {told}", *lines])
+    if not running and operation.message:
+        lines = [f"  {operation.message}"]
+    return "\n".join([f"{title(operation)}  {bar_of(percent)} {percent:3} %  {status}", *lines])
 
 
 class Told:
-    """Finds what is new about the VMs of an operation, each time that it has come further."""
+    """Tracks which finished steps of an operation have already been reported."""
 
     def __init__(self) -> None:
         self._over: set[tuple[str, StepState]] = set()
 
-    def lines(self, one: Operation) -> Iterator[str]:
-        """A line for each VM that is done with since."""
-        for step in one.steps:
+    def lines(self, operation: Operation) -> Iterator[str]:
+        """Yield a line for each step that has finished since the last call."""
+        for step in operation.steps:
             key = step.name, step.state
             if step.state in _OVER and key not in self._over:
                 self._over.add(key)
-                yield _line(one, step)
+                yield _line(operation, step)
 
 
-def _line(one: Operation, step: OperationStep) -> str:
+def _line(operation: Operation, step: OperationStep) -> str:
     why = f": {step.reason}" if step.reason else ""
     if step.state is StepState.FAILED:
         return f"{step.name} stays where it is{why}"
     if step.way in _MOVES and step.target:
         return f"{step.name} is on {step.target}"
     if step.way is PlannedWay.SHUT_DOWN:
-        return f"{step.name} is off until {one.source} takes VMs again{why}"
+        return f"{step.name} is off until {operation.source} takes VMs again{why}"
     if step.way is PlannedWay.LEAVE:
         return f"{step.name} stays{why}"
     return f"{step.name} is done with{why}"
 
 
-def outcome(one: Operation) -> str:
-    """What became of it, in one line."""
-    why = f": {one.message}" if one.message else ""
-    if one.state is OperationState.COMPLETED:
-        return f"{title(one)} is done in {(one.since_ms - one.created_at_ms) / 1000:.1f} s{why}"
-    return f"{title(one)} {'failed' if one.state is OperationState.FAILED else 'is cancelled'}{why}"
-
-
-def goes_on(one: Operation) -> str:
-    """That it is not over, and what can be done about it."""
-    ends = "ends it"
-    if one.kind is OperationKind.DRAIN_NODE:
-        ends += f", and has {one.source} take VMs again"
+def outcome(operation: Operation) -> str:
+    """Format an operation's result as one line."""
+    why = f": {operation.message}" if operation.message else ""
+    if operation.state is OperationState.COMPLETED:
+        return (
+            f"{title(operation)} is done in "
+            f"{(operation.since_ms - operation.created_at_ms) / 1000:.1f} s{why}"
+        )
     return (
-        f"{title(one)} goes on: blixard operation follow {one.id} shows how far it is, "
-        f"blixard operation cancel {one.id} {ends}"
+        f"{title(operation)} "
+        f"{'failed' if operation.state is OperationState.FAILED else 'is cancelled'}{why}"
+    )
+
+
+def goes_on(operation: Operation) -> str:
+    """Format the message that an operation is still running, with how to follow or cancel it."""
+    ends = "ends it"
+    if operation.kind is OperationKind.DRAIN_NODE:
+        ends += f", and has {operation.source} take VMs again"
+    return (
+        f"{title(operation)} goes on: blixard operation follow {operation.id} shows how far it is, "
+        f"blixard operation cancel {operation.id} {ends}"
     )
 
 

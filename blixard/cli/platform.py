@@ -1,4 +1,4 @@
-"""``blixard cluster platform``: the machine and the CPU that new VMs get."""
+"""``blixard cluster platform``: shows and raises the CPU baseline and machine type for new VMs."""
 
 from __future__ import annotations
 
@@ -52,13 +52,19 @@ def _details(reply: PlatformReply) -> str:
     members = table(
         ("NODE", "RUNS ON", "CPU", "MACHINE", "LACKS"),
         (
-            (one.node, one.accelerator, f"{one.vendor} {one.cpu}".strip(), one.machine, one.lacks)
-            for one in reply.members
+            (
+                member.node,
+                member.accelerator,
+                f"{member.vendor} {member.cpu}".strip(),
+                member.machine,
+                member.lacks,
+            )
+            for member in reply.members
         ),
     )
     used = table(
         ("PLATFORM", "MACHINE", "VMS"),
-        ((str(one.number or "host"), one.machine, str(one.vms)) for one in reply.used),
+        ((str(use.number or "host"), use.machine, str(use.vms)) for use in reply.used),
     )
     parts = [pairs(lines), members]
     if reply.used:
@@ -74,7 +80,7 @@ def _platform(shown: Platform) -> str:
 
 
 def _cpu(cpu: GuestCpu) -> str:
-    """A model of libvirt's, and how many features it has more and fewer than that."""
+    """Format a CPU as its libvirt model, with the numbers of added and missing features."""
     added = f" +{len(cpu.added)}" if cpu.added else ""
     missing = f" -{len(cpu.missing)}" if cpu.missing else ""
     return f"{cpu.accelerator} {cpu.vendor} {cpu.model}{added}{missing}"

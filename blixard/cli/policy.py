@@ -1,4 +1,4 @@
-"""``blixard policy``: who may do what, in Cedar."""
+"""``blixard policy``: manages Cedar authorization policies."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Name = Annotated[str, typer.Argument(metavar="NAME", help="As blixard policy lis
 async def list_(session: Session) -> None:
     """Write the policies that calls are judged by: the default set, then your own."""
     policies = await session.client.policies()
-    names = [one.name for one in policies]
+    names = [policy.name for policy in policies]
     session.show_list(policies, names, lambda: "\n".join(map(_shown, policies)))
 
 

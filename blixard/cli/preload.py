@@ -1,4 +1,4 @@
-"""Imports aiohttp without the time that it spends on what the command never uses."""
+"""Imports aiohttp faster, by skipping setup that the CLI does not need."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ _FILE = "SSL_CERT_FILE"
 
 
 def aiohttp() -> None:
-    """Its import reads the host's CA certificates twice, which takes a fifth of a command's time.
+    """Import aiohttp without loading the host's CA certificates.
 
-    They are for calls that bring no TLS context, and each of ours brings one. Everybody else, and
-    every program that is started later, finds the certificates as ever.
+    The import normally reads them twice, which takes a fifth of a command's run time. They serve
+    only calls without a TLS context, and the client always passes one. The environment is restored
+    afterwards, so other code and child processes still find the certificates.
     """
     if "aiohttp" in sys.modules:
         return

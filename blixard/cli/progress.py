@@ -1,4 +1,4 @@
-"""Signs of life on a terminal; nothing at all where standard error is none."""
+"""Shows spinners and progress bars, but only if standard error is a terminal."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from blixard.model.sizes import format_bytes
 PATIENCE_SECONDS = 2.0
 
 Report = Callable[[int, int], None]
-"""Called with (bytes done, bytes in all)."""
+"""Called with the bytes done and the total bytes."""
 StepReport = Callable[[str, int, int], None]
-"""Called with what is being done, or '', before them."""
+"""Called with the current step (or ''), the bytes done and the total bytes."""
 Draw = Callable[[Callable[[], str]], None]
-"""Called with what makes the text that is to be seen from now on."""
+"""Called with a function that returns the text to display."""
 BAR_WIDTH = 24
 
 
@@ -27,9 +27,9 @@ BAR_WIDTH = 24
 def waiting(
     text: str, *, quiet: bool, ask: Callable[[], Awaitable[str]] | None = None
 ) -> Iterator[None]:
-    """A spinner beside `text` while the block runs, if that takes longer than two seconds.
+    """Show a spinner next to `text` if the block runs for longer than two seconds.
 
-    :param ask: says from then on what is waited for, or ''.
+    :param ask: polled for a description of what is being waited for, or ''.
     """
     if quiet or not sys.stderr.isatty():
         yield
@@ -59,14 +59,14 @@ class _Spinner:
         status.start()
         self._stop = status.stop
         if self._ask is not None:
-            told = self._tell(self._ask, lambda text: status.update(escape(text)))
-            self._telling = spawn(told, name="progress", on_failure=lambda _: None)
+            polling = self._tell(self._ask, lambda text: status.update(escape(text)))
+            self._telling = spawn(polling, name="progress", on_failure=lambda _: None)
 
     async def _tell(self, ask: Callable[[], Awaitable[str]], update: Callable[[str], None]) -> None:
         while True:
-            with suppress(BlixardError):  # whoever waits hears of it
-                said = await ask()
-                update(f"{self._text}: {said}" if said else self._text)
+            with suppress(BlixardError):  # the waiting command reports errors
+                status = await ask()
+                update(f"{self._text}: {status}" if status else self._text)
             await asyncio.sleep(PATIENCE_SECONDS)
 
     def stop(self) -> None:
@@ -78,14 +78,14 @@ class _Spinner:
 
 @contextmanager
 def transferring(text: str, *, quiet: bool) -> Iterator[Report]:
-    """A bar with bytes, rate and time left; the block calls what it is given."""
+    """Show a progress bar with bytes, rate and time left. Yield the function that updates it."""
     with stepping(text, quiet=quiet) as report:
         yield lambda done, total: report("", done, total)
 
 
 @contextmanager
 def stepping(text: str, *, quiet: bool) -> Iterator[StepReport]:
-    """As `transferring`, for work in several steps: the bar begins anew with each."""
+    """Like `transferring`, for work in several steps. The bar restarts with each step."""
     if quiet or not sys.stderr.isatty():
         yield lambda _step, _done, _total: None
         return
@@ -110,8 +110,8 @@ def stepping(text: str, *, quiet: bool) -> Iterator[StepReport]:
     task = bar.add_task(text, total=None, rate="")
 
     def report(step: str, done: int, total: int) -> None:
-        if (said := f"{text} {step}".rstrip()) != bar.tasks[0].description:
-            bar.reset(task, description=said, completed=done)
+        if (description := f"{text} {step}".rstrip()) != bar.tasks[0].description:
+            bar.reset(task, description=description, completed=done)
         rate = f"{format_bytes(int(bar.tasks[0].speed or 0))}/s"
         bar.update(task, completed=done, total=total or None, rate=rate)
 
@@ -121,7 +121,7 @@ def stepping(text: str, *, quiet: bool) -> Iterator[StepReport]:
 
 @contextmanager
 def drawing(*, quiet: bool) -> Iterator[Draw]:
-    """A text on standard error that changes, and goes at the end; none where no terminal is."""
+    """Show changing text on standard error, if it is a terminal, and erase it at the end."""
     if quiet or not sys.stderr.isatty():
         yield lambda _: None
         return
@@ -134,6 +134,6 @@ def drawing(*, quiet: bool) -> Iterator[Draw]:
 
 
 def bar_of(percent: int) -> str:
-    """A bar that is full at 100."""
+    """Return a progress bar for a percentage."""
     filled = BAR_WIDTH * percent // 100
     return "█" * filled + "░" * (BAR_WIDTH - filled)

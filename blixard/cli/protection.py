@@ -1,4 +1,4 @@
-"""A VM's copies on other nodes: the options for them, and how they are shown."""
+"""Defines the options for a VM's replication, and formats its replication status."""
 
 from __future__ import annotations
 
@@ -43,7 +43,10 @@ QuiesceBackups = Annotated[
 
 
 def protect(copies: int | None, every: int | None, had: Protect | None = None) -> Protect | None:
-    """What the options say, and what the VM `had` for the rest; None where they say nothing."""
+    """Return the replication settings from the options, or None if no option is given.
+
+    Settings that are not given are taken from `had`.
+    """
     if copies is None and every is None:
         return None
     had = had or Protect()
@@ -54,19 +57,19 @@ def protect(copies: int | None, every: int | None, had: Protect | None = None) -
 
 
 def brief(vm: Vm) -> str:
-    """For a table: how old the newest whole copy is, and where the whole ones are."""
+    """Format a table cell with the replication lag and the nodes that have a complete replica."""
     if (seen := vm.status.protection) is None:
         return ""
     damaged = ",".join(replica.node for replica in seen.copies if replica.damaged)
     if not seen.taken_at_ms:
         return f"damaged on {damaged}" if damaged else "none yet"
-    nodes = ",".join(one.node for one in seen.copies if one.taken_at_ms)
+    nodes = ",".join(replica.node for replica in seen.copies if replica.taken_at_ms)
     usable = f"{_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
     return f"{usable}, damaged on {damaged}" if damaged else usable
 
 
 def details(vm: Vm) -> Iterator[tuple[str, str]]:
-    """What is asked for, each copy, and what is in the way."""
+    """Yield the replication settings, the state of each replica, and any problem."""
     wanted, seen = vm.spec.protect, vm.status.protection
     if wanted.copies:
         count = "1 copy" if wanted.copies == 1 else f"{wanted.copies} copies"
@@ -79,13 +82,18 @@ def details(vm: Vm) -> Iterator[tuple[str, str]]:
         yield "copies note", seen.message
 
 
-def _copy(one: Standby) -> str:
-    if one.damaged:
-        return f"{one.node}: damaged"
-    if not one.taken_at_ms:
-        return f"{one.node}: not whole yet"
-    age = f"{_age(one.age_seconds)} old" if one.age_seconds or one.late else "up to date"
-    return f"{one.node}: {age}{' (late)' if one.late else ''}, {format_bytes(one.size_bytes)}"
+def _copy(replica: Standby) -> str:
+    if replica.damaged:
+        return f"{replica.node}: damaged"
+    if not replica.taken_at_ms:
+        return f"{replica.node}: not whole yet"
+    age = (
+        f"{_age(replica.age_seconds)} old" if replica.age_seconds or replica.late else "up to date"
+    )
+    return (
+        f"{replica.node}: {age}{' (late)' if replica.late else ''}, "
+        f"{format_bytes(replica.size_bytes)}"
+    )
 
 
 def _age(count: int) -> str:

@@ -1,4 +1,4 @@
-"""``blixard quota``: what each tenant may have, and what it has."""
+"""``blixard quota``: manages tenants' limits, and shows their usage."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ async def get(session: Session, tenant: Tenant) -> None:
 async def list_(session: Session) -> None:
     """Show what each tenant uses, of what it may have."""
     quotas = await session.client.quotas()
-    session.show_list(quotas, [one.tenant for one in quotas], lambda: _table(quotas))
+    session.show_list(quotas, [quota.tenant for quota in quotas], lambda: _table(quotas))
 
 
 @command(app, "remove")
@@ -99,5 +99,5 @@ def _row(used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts) 
 
 
 def _size(mib: int) -> str:
-    """A size, exact where that is short."""
+    """Format a size exactly, unless the rounded form is shorter."""
     return min(format_mib(mib), format_bytes(mib << 20), key=len)

@@ -1,4 +1,4 @@
-"""One run of a command: the client it calls, and where its results go."""
+"""Holds the state of one command run: its client and its output."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ _NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
 
 
 class Session:
-    """What a command works with.
+    """The context of a running command.
 
-    `vm`, `image` and `member` are the names it is about, for hints when they are not found; `new`
-    is the one that a VM is to get. `failure_code` is the exit code for every operating error,
-    where the usual ones mean something else.
+    `vm`, `image` and `member` are the names that the command acts on, which hints use after an
+    error. `new` is a VM's new name. `failure_code` overrides the exit code for all operational
+    errors, for commands in which the usual codes have another meaning.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -38,53 +38,53 @@ class Session:
 
     @cached_property
     def client(self) -> AsyncClient:
-        """The client; made when first used, since not every command calls."""
+        """The client. It is created on first use, because some commands make no calls."""
         from blixard.client.address import DEFAULT_ENDPOINT  # noqa: PLC0415
-        from blixard.client.aio import AsyncClient  # noqa: PLC0415 - costs a third of the start
+        from blixard.client.aio import AsyncClient  # noqa: PLC0415 - a third of the startup time
         from blixard.client.retry import RetryPolicy  # noqa: PLC0415
 
         preload.aiohttp()
         return AsyncClient(
             self.settings.endpoint or DEFAULT_ENDPOINT,
-            token=(self.settings.token or "").strip(),  # the CR of a file of variables
+            token=(self.settings.token or "").strip(),  # an env file may add a CR
             ca_file=self.settings.ca_file or "",
             caller=os.environ.get("BLIXARD_CALLER", ""),
             cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
-            retry=RetryPolicy(attempts=3),  # a person waits: half a second at most
-            members=False,  # what is learned would be forgotten at once
+            retry=RetryPolicy(attempts=3),  # interactive: wait half a second at most
+            members=False,  # the process exits before it could use them
             on_warning=lambda text: self.note(f"blixard: warning: {text}"),
         )
 
     @property
     def plain(self) -> bool:
-        """Whether results are for people: a table rather than JSON or YAML."""
+        """Whether results are printed as text instead of JSON or YAML."""
         return self.settings.output in {None, Output.TABLE}
 
     def say(self, line: str) -> None:
-        """A line about what happened, for people: not with --quiet, --output json or yaml."""
+        """Print a status line, unless --quiet is given or the output is JSON or YAML."""
         if self.plain and not self.settings.quiet:
             sys.stdout.write(f"{line}\n")
 
     def note(self, line: str) -> None:
-        """A line on standard error that is no result; not with --quiet."""
+        """Print a line to standard error, unless --quiet is given."""
         if not self.settings.quiet:
             sys.stderr.write(f"{line}\n")
 
     def show(self, value: object, text: Callable[[], str]) -> None:
-        """A result: `value` as JSON or YAML, or what `text` makes of it."""
+        """Print `value` as JSON or YAML, or print the result of `text`."""
         sys.stdout.write(text() if self.plain else dump(value, self.settings.output))
 
     def show_list(
         self, values: Sequence[object], names: Sequence[str], text: Callable[[], str]
     ) -> None:
-        """A list of results; with --quiet, their names alone."""
+        """Print a list of results. With --quiet, print only their names."""
         if self.plain and self.settings.quiet:
             sys.stdout.write("".join(f"{name}\n" for name in names))
         else:
             self.show(list(values), text)
 
     def result(self, value: object, *lines: str) -> None:
-        """What a change led to: the object as JSON or YAML, or lines about it."""
+        """Print the result of a change: `value` as JSON or YAML, or the status `lines`."""
         if self.plain:
             for line in lines:
                 self.say(line)
@@ -92,24 +92,24 @@ class Session:
             sys.stdout.write(dump(value, self.settings.output))
 
     def about(self, vm: str) -> Session:
-        """A session with the same client for one of several VMs."""
-        one = Session(self.settings)
-        one.client = self.client
-        one.vm = vm
-        return one
+        """Return a session for one of several VMs, which shares this session's client."""
+        session = Session(self.settings)
+        session.client = self.client
+        session.vm = vm
+        return session
 
     async def close(self) -> None:
-        """Close the client where one was made."""
+        """Close the client if it was created."""
         if "client" in self.__dict__:
             await self.client.close()
 
 
 def dump(value: object, output: Output | None) -> str:
-    """A value as JSON or YAML text, in the API's own form.
+    """Format a value as JSON or YAML, with the API's field names.
 
-    Both are UTF-8 to their readers: for another encoding they have escapes, and are ASCII.
+    Parsers expect UTF-8, so if standard output has another encoding, non-ASCII text is escaped.
     """
-    import msgspec  # noqa: PLC0415 - only where something is written
+    import msgspec  # noqa: PLC0415 - needed only for JSON or YAML output
 
     unicode = is_unicode(sys.stdout)
     if output is Output.YAML:

@@ -1,4 +1,4 @@
-"""What the options shared by all commands say."""
+"""Holds the values of the options that all commands share."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import StrEnum
 
 
 class Output(StrEnum):
-    """How results are written."""
+    """The output format."""
 
     TABLE = "table"
     JSON = "json"
@@ -25,7 +25,7 @@ class Settings:
     quiet: bool = False
 
     def over(self, general: Settings) -> Settings:
-        """These settings, and where they say nothing, the `general` ones."""
+        """Return these settings, with unset values taken from `general`."""
         return Settings(
             endpoint=self.endpoint if self.endpoint is not None else general.endpoint,
             token=self.token if self.token is not None else general.token,

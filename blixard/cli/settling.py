@@ -1,4 +1,4 @@
-"""Waiting until a VM is as a command wants it: for how long, and what is said meanwhile."""
+"""Waits until a VM reaches the state that a command requested, and shows progress meanwhile."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ _PATIENCE_SECONDS = 300
 
 
 def limit(patience: int | None) -> int:
-    """How many seconds to wait."""
+    """Return the timeout in seconds, applying the default."""
     return _PATIENCE_SECONDS if patience is None else patience
 
 
 def telling(session: Session, text: str, name: str) -> AbstractContextManager[None]:
-    """A spinner that says what a VM waits for, such as its image."""
+    """Return a spinner that shows what a VM is waiting for, such as its image."""
 
     async def ask() -> str:
         return (await session.client.vm(name)).status.message
@@ -43,7 +43,7 @@ def telling(session: Session, text: str, name: str) -> AbstractContextManager[No
 async def settled(
     session: Session, vm: Vm, goal: WaitCondition, wait: bool, patience: int | None
 ) -> Vm:
-    """The VM when `goal` is reached, or as it is where nobody waits."""
+    """Wait until `goal` is reached, and return the VM. Without `wait`, return it immediately."""
     if not wait:
         return vm
     reply = await session.client.wait_vm(vm.spec.name, [goal], timeout_seconds=limit(patience))

@@ -1,4 +1,4 @@
-"""The same for several VMs, side by side: what fails does not keep the others."""
+"""Runs an action on several targets concurrently. One failure does not stop the others."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ AT_ONCE = 16
 async def side_by_side(
     under_way: MutableMapping[str, Session], act: Callable[[str], Awaitable[T]]
 ) -> tuple[dict[str, T], dict[str, Failed]]:
-    """What came of each, and what went wrong with the others.
+    """Run `act` for each name, and return the results and the failures, keyed by name.
 
-    :param under_way: a session for each VM, by its name; those that have ended leave it.
+    :param under_way: maps each name to its session. Finished names are removed from it.
     """
-    room = asyncio.Semaphore(AT_ONCE)
+    slots = asyncio.Semaphore(AT_ONCE)
     done: dict[str, T] = {}
     failed: dict[str, Failed] = {}
 
     async def end(name: str, about: Session) -> None:
-        async with room:
+        async with slots:
             try:
                 done[name] = await act(name)
             except BlixardError as error:
@@ -37,11 +37,11 @@ async def side_by_side(
                 del under_way[name]
 
     names = tuple(under_way)
-    await asyncio.gather(*(end(*each) for each in tuple(under_way.items())))
+    await asyncio.gather(*(end(*item) for item in tuple(under_way.items())))
     return {name: done[name] for name in names if name in done}, failed
 
 
 def raise_for(failed: Mapping[str, Failed], names: list[str]) -> None:
-    """:raises SomeFailed: where any has, in the order of the names."""
+    """Raise SomeFailed, in the order of `names`, if any target has failed."""
     if failed:
         raise SomeFailed({name: failed[name] for name in names if name in failed})

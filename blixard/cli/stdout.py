@@ -1,4 +1,4 @@
-"""Bytes to standard output from a coroutine that can be cancelled while a reader is slow."""
+"""Writes bytes to standard output, and stays cancellable while the reader is slow."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from typing import TextIO
 
 
 async def write(data: bytes, to: TextIO | None = None) -> None:
-    """Write all of `data`, to standard output unless told otherwise.
+    """Write all of `data` to the stream `to`, by default standard output.
 
-    :raises OSError: where it cannot be written.
+    :raises OSError: if the write fails.
     """
     fd = (to or sys.stdout).fileno()
     rest = memoryview(data)
     while rest:
         await _writable(fd)
-        # What poll promises of a pipe is room for PIPE_BUF bytes: more could block.
+        # A writable pipe guarantees space for only PIPE_BUF bytes, so a larger write could block.
         rest = rest[os.write(fd, rest[: select.PIPE_BUF]) :]
 
 

@@ -1,4 +1,4 @@
-"""The terminal as a guest's console needs it: raw, and always given back as it was."""
+"""Puts the terminal in raw mode for a guest's console, and always restores it."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ _ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 
 
 def interactive() -> bool:
-    """Whether a person sits at both standard input and standard output."""
+    """Return whether both standard input and standard output are terminals."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 @contextmanager
 def raw(fd: int) -> Iterator[None]:
-    """Pass every key on as it is, and no signal for it, until the context is left."""
+    """Put the terminal in raw mode, so that keys pass through unchanged and raise no signals."""
     before = termios.tcgetattr(fd)
     try:
         tty.setraw(fd, termios.TCSADRAIN)
         yield
     finally:
-        # Not TCSADRAIN: a terminal that nobody reads from any more would never drain.
+        # Do not use TCSADRAIN: a terminal that is no longer read would never drain.
         termios.tcsetattr(fd, termios.TCSANOW, before)
 
 
 @contextmanager
 def ended_by_signal() -> Iterator[list[int]]:
-    """Cancel the current task where the process is told to end, so that it cleans up.
+    """Cancel the current task on SIGTERM or SIGHUP, so that it can clean up.
 
-    The list gets the signal's number.
+    The yielded list receives the signal's number.
     """
     loop, task, got = asyncio.get_running_loop(), asyncio.current_task(), list[int]()
 
@@ -56,7 +56,7 @@ def ended_by_signal() -> Iterator[list[int]]:
 
 
 async def keys(fd: int, left: asyncio.Event) -> AsyncGenerator[bytes, None]:
-    """What is typed, as it comes; sets `left` at Ctrl-] or where the terminal is gone."""
+    """Yield typed input as it arrives. Set `left` on Ctrl-] or when the terminal closes."""
     while True:
         await _readable(fd)
         try:

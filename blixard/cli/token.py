@@ -1,4 +1,4 @@
-"""``blixard token``: API tokens for the TLS endpoints."""
+"""``blixard token``: manages API tokens for the TLS endpoints."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ async def list_(
     """List tokens; their secrets are kept nowhere."""
     now_ms, tokens = _now_ms(), await session.client.tokens()
     if not all_:
-        tokens = tuple(one for one in tokens if token_state(one, now_ms) == "active")
+        tokens = tuple(token for token in tokens if token_state(token, now_ms) == "active")
     session.show_list(tokens, [token.id for token in tokens], lambda: token_table(tokens, now_ms))
 
 
@@ -92,7 +92,7 @@ async def revoke(
 
 
 def warn_of_no_end(session: Session, ttl: int | None) -> None:
-    """Say what `--ttl 0` has always meant: not that it ends at once."""
+    """Warn that ``--ttl 0`` means no expiry, not immediate expiry."""
     if ttl == 0:
         session.note(
             "blixard: warning: --ttl 0 sets no end, as if there were no --ttl: the end is when "
@@ -101,7 +101,7 @@ def warn_of_no_end(session: Session, ttl: int | None) -> None:
 
 
 async def _id(session: Session, which: str) -> str:
-    """The id of a token that is given by that or by its name, which one good token has.
+    """Return a token's ID, given the ID itself or the name of an active token.
 
     :raises BlixardError: NOT_FOUND.
     """

@@ -1,4 +1,4 @@
-"""Images on their way as people see them: a table, or a picture that moves."""
+"""Formats image transfers as a table or as progress bars."""
 
 from __future__ import annotations
 
@@ -15,37 +15,38 @@ Show = Callable[[Iterable[ImageTransfer]], None]
 
 
 def transfer_table(transfers: Iterable[ImageTransfer]) -> str:
-    """One line a transfer."""
+    """Format transfers as a table."""
     headers = ("IMAGE", "TO", "STATE", "DONE", "RATE", "LEFT", "FROM", "WHY")
     return table(
         headers,
         (
             (
-                one.image,
-                one.node,
-                one.phase.value,
-                f"{percent(one)} % of {format_bytes(one.total_bytes)}",
-                f"{format_bytes(one.bytes_per_second)}/s" if one.bytes_per_second else "",
-                f"{one.eta_seconds} s" if one.eta_seconds else "",
-                givers(one),
-                one.problem or one.reason,
+                transfer.image,
+                transfer.node,
+                transfer.phase.value,
+                f"{percent(transfer)} % of {format_bytes(transfer.total_bytes)}",
+                f"{format_bytes(transfer.bytes_per_second)}/s" if transfer.bytes_per_second else "",
+                f"{transfer.eta_seconds} s" if transfer.eta_seconds else "",
+                givers(transfer),
+                transfer.problem or transfer.reason,
             )
-            for one in transfers
+            for transfer in transfers
         ),
     )
 
 
 def percent(transfer: ImageTransfer) -> int:
-    """How much of it is there."""
+    """Return the percentage of a transfer that is done."""
     return 100 * transfer.done_bytes // transfer.total_bytes if transfer.total_bytes else 0
 
 
 def givers(transfer: ImageTransfer) -> str:
-    """Who has given how much of it."""
+    """Format how many bytes each source has contributed."""
     given = [
-        f"{one.node} {format_bytes(one.bytes)}{f' ({one.problem})' if one.problem else ''}"
-        for one in transfer.sources
-        if one.bytes or one.problem
+        f"{source.node} {format_bytes(source.bytes)}"
+        f"{f' ({source.problem})' if source.problem else ''}"
+        for source in transfer.sources
+        if source.bytes or source.problem
     ]
     if transfer.reused_bytes:
         given.append(f"was there {format_bytes(transfer.reused_bytes)}")
@@ -54,24 +55,26 @@ def givers(transfer: ImageTransfer) -> str:
 
 @contextmanager
 def moving(*, quiet: bool) -> Iterator[Show]:
-    """A picture on standard error of who sends what to whom; none where that is no terminal."""
+    """Show live progress of transfers on standard error, if it is a terminal."""
     with drawing(quiet=quiet) as draw:
         yield lambda transfers: draw(lambda: picture(transfers))
 
 
 def picture(transfers: Iterable[ImageTransfer]) -> str:
-    """A bar for each transfer, and below it what each node gives."""
+    """Format a progress bar for each transfer, with a line below it for each source node."""
     lines = []
-    for one in transfers:
-        bar = bar_of(percent(one))
-        left = f", {one.eta_seconds} s left" if one.eta_seconds else ""
-        rate = f" {format_bytes(one.bytes_per_second)}/s" if one.bytes_per_second else ""
-        phase = "" if one.phase is TransferPhase.FETCHING else f" {one.phase.value}"
-        lines.append(f"{one.image} → {one.node}  {bar} {percent(one):3} %{phase}{rate}{left}")
+    for transfer in transfers:
+        bar = bar_of(percent(transfer))
+        left = f", {transfer.eta_seconds} s left" if transfer.eta_seconds else ""
+        rate = f" {format_bytes(transfer.bytes_per_second)}/s" if transfer.bytes_per_second else ""
+        phase = "" if transfer.phase is TransferPhase.FETCHING else f" {transfer.phase.value}"
+        lines.append(
+            f"{transfer.image} → {transfer.node}  {bar} {percent(transfer):3} %{phase}{rate}{left}"
+        )
         lines += [
-            f"    {source.node} ──▶ {one.node}  {format_bytes(source.bytes)}"
+            f"    {source.node} ──▶ {transfer.node}  {format_bytes(source.bytes)}"
             f", {format_bytes(source.bytes_per_second)}/s"
-            for source in one.sources
+            for source in transfer.sources
             if source.bytes
         ]
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""``blixard transport``: over what the cluster's members call each other."""
+"""``blixard transport``: shows which transports the members use to reach each other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Options' values, from text: what typer calls to parse and to refuse them by name."""
+"""Parses option values. The parsers raise typer.BadParameter for invalid input."""
 
 from __future__ import annotations
 
@@ -21,34 +21,34 @@ from blixard.model.vm import DiskSpec
 T = TypeVar("T")
 
 MEMBER_PORT = 7002
-"""Where members reach each other unless cluster.bind_address says otherwise."""
+"""The default port of cluster.bind_address, at which members reach each other."""
 
 _read: WeakSet[TextIO] = WeakSet()
-"""Standard input, once an option has read it: a second one would get an empty text."""
+"""Contains standard input once an option has read it. A second reader would get no data."""
 
 
 def size_mib(text: str) -> int:
-    """A size option, in MiB. :raises typer.BadParameter: for anything else."""
+    """Parse a size option into MiB."""
     return _refusing(parse_mib, text)
 
 
 def mib_per_second(text: str) -> int:
-    """A rate option, in MiB a second. :raises typer.BadParameter: for anything else."""
+    """Parse a rate option into MiB per second."""
     return _refusing(spelling.rate, text)
 
 
 def seconds(text: str) -> int:
-    """A duration option, in seconds. :raises typer.BadParameter: for anything else."""
+    """Parse a duration option into seconds."""
     return _refusing(parse_seconds, text)
 
 
 def text_file(path: str) -> str:
-    """The text of an option's file; ``-`` is standard input.
+    """Read the text file that an option names; ``-`` is standard input.
 
-    It is read while arguments are parsed, before an event loop would keep Ctrl-C from a read
-    that blocks.
+    The file is read while arguments are parsed, because the event loop would prevent Ctrl-C from
+    interrupting a blocking read.
 
-    :raises typer.BadParameter: where it cannot be read, is too large or is no text.
+    :raises typer.BadParameter: if the file is unreadable, too large, or not text.
     """
     name = "standard input" if path == "-" else path
     try:
@@ -67,7 +67,7 @@ def _standard_input() -> str:
 
 
 def mapping(items: Sequence[str] | None, option: str) -> dict[str, str]:
-    """Repeated KEY=VALUE options. :raises typer.BadParameter: without a key or ``=``."""
+    """Parse repeated KEY=VALUE options. Reject a missing key or ``=``, and duplicate keys."""
     found: dict[str, str] = {}
     for item in items or ():
         key, equals, value = item.partition("=")
@@ -80,12 +80,12 @@ def mapping(items: Sequence[str] | None, option: str) -> dict[str, str]:
 
 
 def host_and_port(place: str) -> str:
-    """HOST:PORT, IPv6 in brackets. :raises typer.BadParameter: where it could be two things."""
+    """Normalize HOST:PORT, with an IPv6 address in brackets. Reject ambiguous input."""
     return _refusing(spelling.bracketed, place)
 
 
 def with_port(place: str, known: str) -> str:
-    """An address with a port: that of the address known so far, where it has none of its own."""
+    """Return the address with a port. The port defaults to that of the `known` address."""
     host = host_and_port(place)
     if host.endswith("]") or ":" not in host:
         return f"{host}:{known.rpartition(':')[2] or MEMBER_PORT}"
@@ -93,7 +93,7 @@ def with_port(place: str, known: str) -> str:
 
 
 def disks(items: Sequence[str] | None) -> tuple[DiskSpec, ...]:
-    """Repeated NAME[,size=SIZE][,read-only] options. :raises typer.BadParameter: for others."""
+    """Parse repeated NAME[,size=SIZE][,read-only] options."""
     return tuple(map(_disk, items or ()))
 
 
@@ -114,7 +114,7 @@ def _disk(item: str) -> DiskSpec:
 
 
 def image_parts(reference: str) -> tuple[str, str]:
-    """Name and version of one image."""
+    """Split NAME:VERSION. The version is required."""
     name, _, version = reference.partition(":")
     if not version:
         raise typer.BadParameter(

@@ -1,4 +1,4 @@
-"""A local address for programs that know nothing of a cluster, as VNC viewers."""
+"""Opens local listening sockets for programs such as VNC viewers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _PORT_MAX = 65535
 
 @dataclass(frozen=True)
 class Listener:
-    """A bound socket, its address as users write it, and a viewer's argument for it."""
+    """A bound socket, its address in --listen syntax, and the same address for a VNC viewer."""
 
     socket: socket.socket
     address: str
@@ -30,16 +30,16 @@ class Listener:
 
 @dataclass(frozen=True)
 class UnixAddress:
-    """A socket file; an empty path stands for one in a new directory of the caller's own."""
+    """A Unix socket path. An empty path means a socket in a new private directory."""
 
     path: str
     name: str
 
     @contextmanager
     def listener(self) -> Iterator[Listener]:
-        """The socket, for the caller alone; the file goes when the context is left.
+        """Bind a socket that only the caller can use, and remove its file on exit.
 
-        :raises OSError: where it cannot be made; a file that is there is left alone.
+        :raises OSError: if the socket cannot be created. An existing file is not replaced.
         """
         if self.path:
             with _bound(Path(self.path)) as listener:
@@ -55,7 +55,7 @@ class UnixAddress:
 @contextmanager
 def _bound(path: Path) -> Iterator[Listener]:
     with socket.socket(socket.AF_UNIX) as sock:
-        before = os.umask(0o177)  # from its first moment on, nobody else may connect
+        before = os.umask(0o177)  # so that other users can never connect, even briefly
         try:
             sock.bind(str(path))
         finally:
@@ -68,14 +68,14 @@ def _bound(path: Path) -> Iterator[Listener]:
 
 @dataclass(frozen=True)
 class TcpAddress:
-    """A port of the loopback interface; port 0 stands for any that is free."""
+    """A loopback address and port. Port 0 selects any free port."""
 
     host: str
     port: int
 
     @contextmanager
     def listener(self) -> Iterator[Listener]:
-        """The socket. :raises OSError: where the port is taken."""
+        """Bind the socket, or raise OSError if the port is in use."""
         six = ":" in self.host
         with socket.socket(socket.AF_INET6 if six else socket.AF_INET) as sock:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -86,9 +86,9 @@ class TcpAddress:
 
 
 def local_address(text: str, name: str) -> UnixAddress | TcpAddress:
-    """The address that ``--listen`` names. `name` is of what is shown.
+    """Parse the value of ``--listen``. `name` is used for the default socket's file name.
 
-    :raises typer.BadParameter: for what is not an address of this machine alone.
+    :raises typer.BadParameter: unless the address is a Unix socket or a loopback address.
     """
     if not text:
         return UnixAddress("", name)

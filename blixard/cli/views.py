@@ -1,4 +1,4 @@
-"""Results as people read them."""
+"""Formats VMs, images, tokens and the cluster's status."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, V
 
 
 def vm_table(vms: Sequence[Vm]) -> str:
-    """One line a VM."""
+    """Format VMs as a table."""
     headers = ("NAME", "STATE", "NODE", "VCPUS", "MEMORY", "IMAGE", "ADDRESS")
     protected = any(vm.status.protection for vm in vms)
     return owned(
@@ -40,7 +40,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
 
 
 def vm_details(vm: Vm, *, made: bool = True) -> str:
-    """Everything about one VM; or, of one that is not `made`, what it would be."""
+    """Format all details of a VM. If `made` is false, the VM is the result of a dry run."""
     spec, status = vm.spec, vm.status
     return pairs(
         (
@@ -71,12 +71,12 @@ def vm_details(vm: Vm, *, made: bool = True) -> str:
             ("graphics", spec.graphics.value if spec.graphics is not Graphics.NONE else ""),
             *hardware.details(spec),
             ("autostart", _autostart(spec)),
-            *((name.replace("_", " "), said) for name, said in _placement(spec.placement)),
+            *((name.replace("_", " "), value) for name, value in _placement(spec.placement)),
             *protection.details(vm),
             ("labels", mapping(spec.labels)),
             ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
             ("reboot needed", "yes" if status.reboot_required else ""),
-            ("snapshots", ", ".join(one.name for one in vm.snapshots)),
+            ("snapshots", ", ".join(snapshot.name for snapshot in vm.snapshots)),
             ("reverting to", vm.reverting_to),
             ("uuid", vm.uuid),
             ("created", moment(vm.created_at_ms) if made else ""),
@@ -85,21 +85,21 @@ def vm_details(vm: Vm, *, made: bool = True) -> str:
 
 
 def _placement(placement: PlacementSpec) -> Iterator[tuple[str, str]]:
-    """The rules and wishes for its place."""
+    """Yield a VM's placement constraints."""
     for name in GROUPS:
         yield name, ", ".join(getattr(placement, name))
     yield "node_labels", mapping(placement.node_labels)
 
 
 def _autostart(spec: VmSpec) -> str:
-    """What is said of it; the rest is as for every VM."""
+    """Format a VM's autostart settings. Return '' if they are the defaults."""
     order = f"order {spec.autostart_order}" if spec.autostart_order else ""
     delay = spec.autostart_delay_seconds
     parts = (order, f"{delay} s before the next ones" if delay else "")
-    said = ", ".join(part for part in parts if part)
-    if spec.autostart is Autostart.PREVIOUS and not said:
+    details = ", ".join(part for part in parts if part)
+    if spec.autostart is Autostart.PREVIOUS and not details:
         return ""
-    return f"{spec.autostart.value} ({said})" if said else spec.autostart.value
+    return f"{spec.autostart.value} ({details})" if details else spec.autostart.value
 
 
 def _memory(vm: Vm) -> str:
@@ -115,29 +115,31 @@ def _of_at_most(value: str, most: str) -> str:
 
 def _forwards(spec: VmSpec) -> list[str]:
     return [
-        f"{one.listener} to {one.guest_port}" for nic in spec.nics for one in nic.forwards or ()
+        f"{forward.listener} to {forward.guest_port}"
+        for nic in spec.nics
+        for forward in nic.forwards or ()
     ]
 
 
 def interface(nic: NicSpec) -> str:
-    """One interface: its network, its MAC, and its address where the cluster has given it one."""
+    """Format an interface: its network, its MAC, and its address if the cluster assigned one."""
     return " ".join(filter(None, (nic.network, nic.mac, nic.address or "")))
 
 
 def volume(disk: DiskSpec) -> str:
-    """A volume of a VM: its name, its size, and whether it is read-only."""
+    """Format a VM's volume: its name, its size, and whether it is read-only."""
     size = f" {format_mib(disk.size_mib)}" if disk.size_mib else ""
     return f"{disk.volume}{size}{' read-only' if disk.read_only else ''}"
 
 
 def vm_line(vm: Vm) -> str:
-    """What became of a VM, in one line."""
+    """Format a VM's state and node as one line."""
     where = f" on {vm.node}" if vm.node else ""
     return f"{vm.spec.name} is {vm.status.state.value}{where}"
 
 
 def image_table(images: Sequence[Image]) -> str:
-    """One line an image."""
+    """Format images as a table."""
     headers = ("NAME", "VERSION", "FORMAT", "SIZE", "DISK", "VMS", "SHA256", "STATE")
     return owned(
         headers,
@@ -159,8 +161,11 @@ def image_table(images: Sequence[Image]) -> str:
 
 
 def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
-    """Everything about one image, and the copies that are to come."""
-    coming = [f"{one.node}: {one.phase.value} ({one.problem or one.reason})" for one in due]
+    """Format all details of an image, including its pending transfers."""
+    coming = [
+        f"{transfer.node}: {transfer.phase.value} ({transfer.problem or transfer.reason})"
+        for transfer in due
+    ]
     return pairs(
         (
             ("name", image.name),
@@ -185,7 +190,7 @@ def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
 
 
 def _source(image: Image) -> list[tuple[str, str]]:
-    """What an image was made of, as far as its own hash does not say it."""
+    """Return the rows that describe an image's source file, if the image's hash does not."""
     if (source := image.source) is None:
         return []
     made = [("made of", source.form), ("source sha256", source.sha256)] if source.form else []
@@ -193,7 +198,7 @@ def _source(image: Image) -> list[tuple[str, str]]:
 
 
 def token_table(tokens: Iterable[Token], now_ms: int) -> str:
-    """One line a token."""
+    """Format API tokens as a table."""
     headers = ("ID", "NAME", "ROLE", "STATE", "CREATED", "EXPIRES", "TENANTS")
     return table(
         headers,
@@ -213,7 +218,7 @@ def token_table(tokens: Iterable[Token], now_ms: int) -> str:
 
 
 def token_state(token: Token, now_ms: int) -> str:
-    """Whether a token can be used."""
+    """Return a token's state: active, expired or revoked."""
     if token.revoked:
         return "revoked"
     return "expired" if 0 < token.expires_at_ms <= now_ms else "active"
@@ -222,15 +227,15 @@ def token_state(token: Token, now_ms: int) -> str:
 def cluster_details(
     status: GetClusterStatusReply, health: HealthCheckReply, members: Sequence[Member]
 ) -> str:
-    """The cluster and each of its nodes; of a node that cannot tell, why it cannot."""
+    """Format the cluster's status and its nodes. If the status is unavailable, give the reason."""
     ready = ("ready", "yes" if health.healthy else f"no: {health.message}")
     if not status.cluster_id:
         return pairs([ready])
-    one = len(status.nodes) == 1 and len(members) <= 1
+    single = len(status.nodes) == 1 and len(members) <= 1
     rows = [
         ("cluster", status.cluster_id),
-        ("node" if one else "leader", status.leader),
-        ("members", "" if one else ", ".join(map(member, members))),
+        ("node" if single else "leader", status.leader),
+        ("members", "" if single else ", ".join(map(member, members))),
         ("version", status.version),
         ready,
         ("vms", f"{status.vms} ({status.vms_running} running)"),
@@ -241,7 +246,7 @@ def cluster_details(
         ("take no VMs", ", ".join(_away(status.nodes))),
     ]
     for node in status.nodes:
-        name = "hypervisor" if one else f"hypervisor of {node.name}"
+        name = "hypervisor" if single else f"hypervisor of {node.name}"
         accelerator = f" ({node.accelerator})" if node.accelerator else ""
         rows.append((name, f"{node.hypervisor}{accelerator}"))
     rows.append(("ca sha256", status.ca_sha256))
@@ -260,7 +265,7 @@ def _old_disks(status: GetClusterStatusReply) -> str:
 
 
 def _away(nodes: Iterable[Node]) -> Iterator[str]:
-    """The nodes that take no VMs, and why."""
+    """Yield the nodes that accept no VMs, with the reason."""
     for node in nodes:
         if node.state is not NodeState.ACTIVE:
             why = f": {node.reason}" if node.reason else ""
@@ -268,7 +273,7 @@ def _away(nodes: Iterable[Node]) -> Iterator[str]:
 
 
 def member(value: Member) -> str:
-    """A member's name, and its state where that is remarkable."""
+    """Format a member's name, with its state or clock skew if there is a problem."""
     if value.clock is not None and value.clock.wrong:
         return f"{value.name} (clock {offset(value.clock)})"
     if value.state in {MemberState.READY, MemberState.UNKNOWN}:
@@ -277,12 +282,12 @@ def member(value: Member) -> str:
 
 
 def mapping(value: Mapping[str, str]) -> str:
-    """Labels or metadata, sorted by key."""
+    """Format labels or metadata, sorted by key."""
     return ", ".join(f"{key}={value[key]}" for key in sorted(value))
 
 
 def moment(unix_ms: int) -> str:
-    """A time in UTC to the second, or an empty string for 0."""
+    """Format a time in UTC to the second. Return '' for 0."""
     if not unix_ms:
         return ""
     return datetime.fromtimestamp(unix_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")

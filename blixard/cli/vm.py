@@ -1,4 +1,4 @@
-"""``blixard vm``: virtual machines."""
+"""``blixard vm``: creates, lists, shows, updates and waits for VMs."""
 
 from __future__ import annotations
 
@@ -170,7 +170,7 @@ async def show(session: Session, name: Name) -> None:
     session.show(vm, lambda: vm_details(vm))
 
 
-# Here for their place in the help.
+# Registered here to set their position in the help.
 vm_power.add_to(app)
 
 
@@ -344,7 +344,7 @@ vm_guest.add_to(app)
 
 
 def _nics(given: list[NicSpec] | None, none: bool = False) -> tuple[NicSpec, ...] | None:
-    """The interfaces asked for; None where nothing is said of them."""
+    """Return the requested interfaces, or None if the options do not mention them."""
     if none and given:
         raise typer.BadParameter("not together with --nic", param_hint="--no-nics")
     return tuple(given) if given else () if none else None

@@ -1,4 +1,4 @@
-"""``blixard vm adopt``."""
+"""``blixard vm adopt`` and ``discard``: handle libvirt domains that the cluster does not manage."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ DryRun = Annotated[
 
 
 def add_to(app: typer.Typer) -> None:
-    """Register the command in the group of VMs."""
+    """Add the commands to ``blixard vm``."""
     command(app, "adopt")(adopt)
     question = "Remove {domain} with its disk for good"
     command(app, "discard", asks=question)(discard)
@@ -77,7 +77,7 @@ async def adopt(
         if domain or name:
             raise typer.BadParameter("not together with a DOMAIN", param_hint="--list")
         found = await session.client.foreign_domains()
-        session.show_list(found, [one.name for one in found], lambda: _table(found))
+        session.show_list(found, [foreign.name for foreign in found], lambda: _table(found))
         return
     if not domain or not name:
         raise typer.BadParameter("give a DOMAIN and --name, or --list", param_hint="DOMAIN")
@@ -123,7 +123,7 @@ async def adopt(
 
 
 def show_foreseen(session: Session, vm: Vm) -> None:
-    """The result of a dry run."""
+    """Print the VM that a dry run would create."""
     session.show(vm, lambda: f"{vm.spec.name} would be created:\n{vm_details(vm, made=False)}")
 
 
@@ -145,12 +145,12 @@ async def discard(
 def _table(domains: tuple[ForeignDomain, ...]) -> str:
     rows = [
         (
-            one.name,
-            str(one.vcpus),
-            format_mib(one.memory_mib),
-            ", ".join(one.disk_paths) or one.disk_path,
-            (one.problem or "can be adopted") + ("; left over" if one.left_over else ""),
+            domain.name,
+            str(domain.vcpus),
+            format_mib(domain.memory_mib),
+            ", ".join(domain.disk_paths) or domain.disk_path,
+            (domain.problem or "can be adopted") + ("; left over" if domain.left_over else ""),
         )
-        for one in domains
+        for domain in domains
     ]
     return table(("NAME", "VCPUS", "MEMORY", "DISK", "ADOPTION"), rows)

@@ -20,7 +20,7 @@ from blixard.model.vm import Power, WaitCondition
 
 
 def add_to(app: typer.Typer) -> None:
-    """Register the commands in the group of VMs."""
+    """Add the commands to ``blixard vm``."""
     command(app, "export")(export)
     command(app, "import")(import_)
 
@@ -95,7 +95,7 @@ async def import_(
     Its boot disk becomes an image, the others volumes. What is given replaces what the file says,
     and what differs from the machine is listed. Example: blixard vm import shop.ova --network lan
     """
-    # The archive may have the name; any good one stands for it in the judgement of the rest.
+    # The name may come from the archive, so validate the other fields with a placeholder name.
     spec, _ = fields.given_spec(
         name=name or "archive", vcpus=vcpus, memory_mib=memory, disk_mib=disk, hostname=hostname
     )
@@ -131,4 +131,4 @@ def _part(text: str) -> tuple[str, Path]:
     label, _, path = text.partition("=")
     if not label or not path:
         raise typer.BadParameter(f"{text} is not PART=PATH", param_hint="--file")
-    return label, Path(path).expanduser()  # the shell leaves a ~ after = alone
+    return label, Path(path).expanduser()  # the shell does not expand a ~ after =

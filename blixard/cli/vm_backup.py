@@ -1,4 +1,4 @@
-"""``blixard vm backup``: backups of VMs. Those of the cluster's state are ``blixard cluster``'s."""
+"""``blixard vm backup``: manages VM backups. For the cluster's state, see ``blixard cluster``."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from blixard.model.vm_backup import ALL_LABELS, VmBackup, VmBackupStore
 
 
 class _CreatingGroup(TyperGroup):
-    """What is no other command's is `create`'s."""
+    """A command group that runs `create` if the first argument is not a command."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args and args[0] not in {*self.commands, *ctx.help_option_names}:
@@ -103,21 +103,23 @@ async def create(
     else:
         vms = await session.client.list_vms(labels=mapping(label, "--label"))
         chosen = [vm.spec.name for vm in vms]
-    if label and not chosen:  # in a timer, a mistyped label would go unseen until it is too late
+    if label and not chosen:  # in a scheduled job, a mistyped label would go unnoticed
         raise BlixardError(Code.NOT_FOUND, f"no VM has the label {', '.join(label)}", field="label")
     taken, failed = [], {}
     for name in chosen:
         session.vm = name
         try:
             with transferring(name, quiet=session.settings.quiet) as report:
-                one = await session.client.backup_vm(name, store=store, full=full, progress=report)
+                backup = await session.client.backup_vm(
+                    name, store=store, full=full, progress=report
+                )
         except BlixardError as error:
             if len(chosen) == 1 and names:
                 raise
             failed[name] = Failed(error, await hint_for(session, error))
         else:
-            taken.append(one)
-            session.say(_taken(one))
+            taken.append(backup)
+            session.say(_taken(backup))
     session.result(taken)
     raise_for(failed, chosen)
 
@@ -136,7 +138,9 @@ async def list_(
         with suppress(BlixardError):  # the VM may be gone, and a policy may deny either call
             cluster_id = (await session.client.status()).cluster_id
             vms += [await session.client.vm(name)] if name else await session.client.list_vms()
-    session.show_list(found, [one.id for one in found], lambda: _table(found, vms, cluster_id))
+    session.show_list(
+        found, [backup.id for backup in found], lambda: _table(found, vms, cluster_id)
+    )
 
 
 @command(app, "verify")
@@ -164,11 +168,17 @@ async def verify(
     if not verdicts:
         session.say("there are no backups")
     session.result(
-        [{"backup": one, "problem": problem} for one, problem in verdicts],
-        *(f"backup {one.id} of {one.name} is whole" for one, problem in verdicts if not problem),
+        [{"backup": backup, "problem": problem} for backup, problem in verdicts],
+        *(
+            f"backup {backup.id} of {backup.name} is whole"
+            for backup, problem in verdicts
+            if not problem
+        ),
     )
-    if hurt := [f"{one.id} of {one.name}: {problem}" for one, problem in verdicts if problem]:
-        error = BlixardError(Code.FAILED_PRECONDITION, f"not whole: {'; '.join(hurt)}")
+    if damaged := [
+        f"{backup.id} of {backup.name}: {problem}" for backup, problem in verdicts if problem
+    ]:
+        error = BlixardError(Code.FAILED_PRECONDITION, f"not whole: {'; '.join(damaged)}")
         raise Failed(error, "take a new backup, which writes the pieces anew that the VM still has")
 
 
@@ -186,8 +196,10 @@ async def delete(
     """
     with waiting("freeing room", quiet=session.settings.quiet):
         reply = await session.client.delete_vm_backups(backups, name=name, store=store, node=node)
-    session.result(reply, *(f"backup {one} is deleted" for one in reply.deleted), _freed(reply))
-    if missing := [one for one in backups if one not in reply.deleted]:
+    session.result(
+        reply, *(f"backup {backup_id} is deleted" for backup_id in reply.deleted), _freed(reply)
+    )
+    if missing := [backup_id for backup_id in backups if backup_id not in reply.deleted]:
         error = BlixardError(Code.NOT_FOUND, f"there is no backup {', '.join(missing)} of {name}")
         raise Failed(error, f"blixard vm backup list {name}")
 
@@ -325,7 +337,7 @@ def _label_options(
 
 
 async def _restored(session: Session, name: str, **options: Any) -> tuple[Vm, str]:
-    """Call RestoreVm; returns the VM and the ID of the backup that was used."""
+    """Call RestoreVm, and return the VM and the ID of the backup that was used."""
     used: list[str] = []
     try:
         with transferring(name, quiet=session.settings.quiet) as report:
@@ -394,17 +406,17 @@ async def stores(session: Session, node: AskedNode = "") -> None:
     found = (await session.client.vm_backup_stores(node=node)).stores
     rows = [
         (
-            one.name,
-            one.path,
-            one.id,
-            one.id and format_bytes(one.free_bytes),
-            moment(one.scrubbed_at_ms) if one.scrubbed_at_ms else "",
-            _store_state(one),
+            store.name,
+            store.path,
+            store.id,
+            store.id and format_bytes(store.free_bytes),
+            moment(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
+            _store_state(store),
         )
-        for one in found
+        for store in found
     ]
     headers = ("NAME", "PATH", "ID", "FREE", "SCRUBBED", "STATE")
-    session.show_list(found, [one.name for one in found], lambda: table(headers, rows))
+    session.show_list(found, [store.name for store in found], lambda: table(headers, rows))
 
 
 @command(app, "init")
@@ -460,26 +472,26 @@ def _freed(reply: r.DeleteVmBackupsReply) -> str:
 
 
 def _table(backups: Sequence[VmBackup], vms: Sequence[Vm], cluster_id: str) -> str:
-    """The UUID is shown if a name was reused, and the cluster if another one took a backup."""
+    """Format backups. Add the UUID if a name was reused, and the cluster if there are several."""
     identities = {(backup.name, backup.uuid) for backup in backups}
     identities |= {(vm.spec.name, vm.uuid) for vm in vms}
     reused = len(identities) > len({name for name, _ in identities})
     shared = len({cluster_id, *(backup.cluster_id for backup in backups)} - {""}) > 1
     rows = [
         (
-            one.id,
-            one.name,
-            moment(one.created_at_ms),
-            format_bytes(one.size_bytes),
-            format_bytes(one.written_bytes),
-            "yes" if one.quiesced else "no",
-            one.schedule,
-            one.damage or "",
-            *[one.uuid] * reused,
-            *["this" if one.cluster_id == cluster_id else one.cluster_id] * shared,
+            backup.id,
+            backup.name,
+            moment(backup.created_at_ms),
+            format_bytes(backup.size_bytes),
+            format_bytes(backup.written_bytes),
+            "yes" if backup.quiesced else "no",
+            backup.schedule,
+            backup.damage or "",
+            *[backup.uuid] * reused,
+            *["this" if backup.cluster_id == cluster_id else backup.cluster_id] * shared,
         )
-        for one in backups
+        for backup in backups
     ]
     headers = ("ID", "VM", "TAKEN", "DISKS", "WRITTEN", "QUIESCED", "SCHEDULE", "DAMAGE")
     origin = (*["UUID"] * reused, *["CLUSTER"] * shared)
-    return owned((*headers, *origin), rows, (one.tenant for one in backups))
+    return owned((*headers, *origin), rows, (backup.tenant for backup in backups))

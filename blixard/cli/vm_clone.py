@@ -19,7 +19,7 @@ from blixard.model.validate import vm_name
 from blixard.model.vm import Power, WaitCondition
 
 COPY_SECONDS = 3600
-"""A copy reads a whole disk: the patience that suits a start does not suit it."""
+"""Default timeout for a clone. Copying a disk takes much longer than starting a VM."""
 
 Source = Annotated[
     str, typer.Argument(metavar="NAME", help="The VM to copy.", autocompletion=vm_names)
@@ -38,7 +38,7 @@ CopyPatience = Annotated[
 
 
 def add_to(app: typer.Typer) -> None:
-    """Register the commands in the group of VMs."""
+    """Add the commands to ``blixard vm``."""
     command(app, "clone")(clone)
     command(app, "rename")(rename)
 

@@ -1,4 +1,4 @@
-"""``blixard vm display``: a local address at which a VNC viewer sees a VM's screen."""
+"""``blixard vm display``: proxies a VM's display to a local socket for a VNC viewer."""
 
 from __future__ import annotations
 
@@ -61,19 +61,19 @@ async def display(session: Session, name: Name, listen: Listen = "") -> None:
 
 @contextmanager
 def _told_to_end() -> Iterator[asyncio.Event]:
-    """An event that is set where the process is told to end."""
-    loop, told = asyncio.get_running_loop(), asyncio.Event()
+    """Yield an event that is set on SIGINT, SIGTERM or SIGHUP."""
+    loop, stop = asyncio.get_running_loop(), asyncio.Event()
     for number in _ENDINGS:
-        loop.add_signal_handler(number, told.set)
+        loop.add_signal_handler(number, stop.set)
     try:
-        yield told
+        yield stop
     finally:
         for number in _ENDINGS:
             loop.remove_signal_handler(number)
 
 
 async def _serve(session: Session, name: str, listener: Listener, stopped: asyncio.Event) -> None:
-    """Serve viewers until told to stop; those that are there are hung up then."""
+    """Serve viewers until `stopped` is set, then disconnect them."""
     viewers: set[asyncio.Task[None]] = set()
 
     def came(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -85,13 +85,13 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
         if viewer.cancelled() or viewer.exception() is None:
             viewers.discard(viewer)
         else:
-            stopped.set()  # a defect, which is raised below
+            stopped.set()  # a bug; the exception is raised below
 
     server = await asyncio.start_server(came, sock=listener.socket)
     async with server:
         where = {"name": name, "listen": listener.address}
         session.result(where, f"The display of {name}: vncviewer {listener.viewer}")
-        sys.stdout.flush()  # whoever reads this waits for it, and we go on
+        sys.stdout.flush()  # a script may be waiting for this line while the command keeps running
         session.note("Ctrl-C ends it.")
         await stopped.wait()
         server.close()
@@ -105,7 +105,7 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
 async def _view(
     session: Session, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
-    """One viewer, until it or the display hangs up."""
+    """Serve one viewer until the viewer or the display disconnects."""
     gone = asyncio.Event()
     loop = asyncio.get_running_loop()
     showing = loop.create_task(_show(session, name, reader, writer, gone))
@@ -138,8 +138,8 @@ async def _show(
 
 
 async def _said(reader: asyncio.StreamReader, gone: asyncio.Event) -> AsyncGenerator[bytes, None]:
-    """What the viewer says; sets `gone` where it hung up."""
-    with suppress(ConnectionError):  # a reset is one more way to hang up
+    """Yield the viewer's data, and set `gone` when the viewer disconnects."""
+    with suppress(ConnectionError):  # a reset also counts as a disconnect
         while data := await reader.read(_READ_BYTES):
             yield data
     gone.set()

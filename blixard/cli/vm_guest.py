@@ -1,4 +1,4 @@
-"""``blixard vm exec`` and ``blixard vm cp``: work inside a guest, through its agent."""
+"""``blixard vm exec`` and ``blixard vm cp``: run programs and copy files via the guest agent."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from blixard.model.requests import CopyFromVmReply, CopyToVmReply, ExecInVmReply
 from blixard.model.sizes import format_bytes
 
 FAILURE = 255
-"""Exit code of ``exec`` where the program did not run or its end is unknown; as ssh's."""
+"""Exit code of ``exec`` if the program did not run or its status is unknown, as with ssh."""
 
 SIGNALLED = 128
 _LEFT_OUT_SHOWN = 20
-_STDIN_MAX = (1 << 20) + 1  # one more than is allowed, so that the daemon says so
+_STDIN_MAX = (1 << 20) + 1  # one byte over the limit, so that the daemon reports the error
 
 _IN_GUEST = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?):(/.*)", re.DOTALL)
 
@@ -121,42 +121,51 @@ async def cp(
 
     Example: blixard vm cp site.conf web1:/etc/nginx/conf.d/
     """
-    there, here = _place(target), _place(source)
-    if (there is None) == (here is None):
+    guest_target, guest_source = _place(target), _place(source)
+    if (guest_target is None) == (guest_source is None):
         raise typer.BadParameter(
             "one side is a file here, the other NAME:/PATH in a VM", param_hint="SOURCE TARGET"
         )
     permissions = _mode(mode)
-    if there is not None and await asyncio.to_thread(Path(source).is_dir):
+    if guest_target is not None and await asyncio.to_thread(Path(source).is_dir):
         if not recursive:
             raise typer.BadParameter(f"{source} is a directory: add -r", param_hint="SOURCE")
         if mode:
             raise typer.BadParameter("only for a file, not a directory", param_hint="--mode")
-        await _directory_to(session, source, there)
+        await _directory_to(session, source, guest_target)
         return
-    if here is not None and recursive and not mode and await _directory_from(session, here, target):
+    if (
+        guest_source is not None
+        and recursive
+        and not mode
+        and await _directory_from(session, guest_source, target)
+    ):
         return
     reply: CopyToVmReply | CopyFromVmReply
-    if there is not None:
-        path = there.path + Path(source).name if there.path.endswith("/") else there.path
-        session.vm = there.name
-        target = f"{there.name}:{path}"
+    if guest_target is not None:
+        path = (
+            guest_target.path + Path(source).name
+            if guest_target.path.endswith("/")
+            else guest_target.path
+        )
+        session.vm = guest_target.name
+        target = f"{guest_target.name}:{path}"
         with transferring(target, quiet=session.settings.quiet) as report:
             reply = await session.client.copy_to_vm(
-                source, there.name, path, mode=permissions, progress=report
+                source, guest_target.name, path, mode=permissions, progress=report
             )
     else:
-        assert here is not None
+        assert guest_source is not None
         if mode:
             raise typer.BadParameter("only for a file that goes into a VM", param_hint="--mode")
-        session.vm = here.name
+        session.vm = guest_source.name
         local = Path(target)
         if target.endswith("/") or await asyncio.to_thread(local.is_dir):
-            local /= posixpath.basename(here.path)
+            local /= posixpath.basename(guest_source.path)
         target = str(local)
         with transferring(target, quiet=session.settings.quiet) as report:
             reply = await session.client.copy_from_vm(
-                here.name, here.path, local, overwrite=True, progress=report
+                guest_source.name, guest_source.path, local, overwrite=True, progress=report
             )
     if not reply.verified:
         session.note(f"VM {session.vm} has no sha256sum: its side of the copy is not verified")
@@ -175,7 +184,7 @@ async def _directory_to(session: Session, source: str, there: _Place) -> None:
 
 
 async def _directory_from(session: Session, here: _Place, target: str) -> bool:
-    """False, and nothing is done, where the source is a file."""
+    """Copy a directory from a guest. Return False, without copying, if the source is a file."""
     session.vm, local = here.name, Path(target)
     if target.endswith("/") or await asyncio.to_thread(local.is_dir):
         local /= _last_name(here.path)
@@ -193,7 +202,7 @@ async def _directory_from(session: Session, here: _Place, target: str) -> bool:
 
 
 def _last_name(path: str) -> str:
-    """What a directory is called in its target; '' for ``DIR/.``, which is what is in it."""
+    """Return a directory's name in the target, or '' for ``DIR/.``, which copies its contents."""
     name = posixpath.basename(path.rstrip("/"))
     return "" if name in {".", ".."} else name
 
@@ -217,7 +226,7 @@ class _Place(NamedTuple):
 
 
 def _place(text: str) -> _Place | None:
-    """NAME:/PATH, or None for a local file; ``./a:/b`` is one in any case."""
+    """Parse NAME:/PATH, or return None for a local path. ``./a:/b`` is always local."""
     match = _IN_GUEST.fullmatch(text)
     return None if match is None else _Place(match[1], match[2])
 
@@ -231,7 +240,7 @@ def _mode(text: str) -> int | None:
 
 
 async def _read_all(fd: int) -> bytes:
-    """Standard input to its end, or to more than is allowed; a waiting read can be cancelled."""
+    """Read standard input to its end or past the limit. The read can be cancelled."""
     data = b""
     while len(data) < _STDIN_MAX:
         await _readable(fd)

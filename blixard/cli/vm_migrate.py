@@ -1,4 +1,4 @@
-"""``blixard vm migrate``: VMs that go to another node."""
+"""``blixard vm migrate``: migrates VMs to another node."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def add_to(app: typer.Typer) -> None:
         """
 
         async def begin(name: str) -> Operation:
-            one = await session.client.migrate_vm(
+            operation = await session.client.migrate_vm(
                 name,
                 to,
                 live=live,
@@ -83,23 +83,23 @@ def add_to(app: typer.Typer) -> None:
                 dry_run=dry_run,
                 mib_per_second=at_most or 0,
             )
-            for note in () if dry_run else one.notes:
+            for note in () if dry_run else operation.notes:
                 session.note(f"{name}: {note}")
-            return one
+            return operation
 
         if len(names) > 1 and not dry_run:
             await _check_names(session, names)
         if dry_run:
             await _each(session, names, begin, plan_lines)
         elif not wait:
-            await _each(session, names, begin, lambda one: [begun_line(one)])
+            await _each(session, names, begin, lambda operation: [begun_line(operation)])
         else:
             with watching(session, patience) as watch:
 
                 async def whole(name: str) -> Operation:
                     return await watch.end(await begin(name))
 
-                await _each(session, names, whole, lambda one: [outcome(one)])
+                await _each(session, names, whole, lambda operation: [outcome(operation)])
 
 
 async def _check_names(session: Session, names: list[str]) -> None:
@@ -131,13 +131,18 @@ async def _each(
     act: Callable[[str], Awaitable[Operation]],
     lines: Callable[[Operation], list[str]],
 ) -> None:
-    """Move every VM, and show what came of it. :raises SomeFailed: where several were named."""
+    """Run `act` for each VM, and print the results.
+
+    :raises SomeFailed: if several VMs were named and any of them failed.
+    """
     under_way = {name: session.about(name) for name in names}
     if len(under_way) == 1:
         session.vm = names[0]
-        one = await act(session.vm)
-        session.result(one, *lines(one))
+        operation = await act(session.vm)
+        session.result(operation, *lines(operation))
         return
     done, failed = await side_by_side(under_way, act)
-    session.result(list(done.values()), *(line for one in done.values() for line in lines(one)))
+    session.result(
+        list(done.values()), *(line for operation in done.values() for line in lines(operation))
+    )
     raise_for(failed, names)

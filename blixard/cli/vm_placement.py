@@ -1,4 +1,4 @@
-"""Where a new VM would go, and why not elsewhere."""
+"""Shows where the scheduler would place a new VM, and why not on the other nodes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ async def foresee(
     on_node: str,
     mask: tuple[str, ...],
 ) -> None:
-    """Show which node a VM would get. :raises BlixardError: why it cannot be created."""
+    """Print the node that a new VM would be placed on.
+
+    :raises BlixardError: if the VM cannot be created.
+    """
     reply = await session.client.apply_vm(
         spec, state=state, update_mask=mask, dry_run=True, tenant=tenant, on_node=on_node
     )
@@ -28,11 +31,12 @@ async def foresee(
 
 
 def _line(name: str, nodes: tuple[NodeVerdict, ...]) -> str:
-    chosen = "".join(f" on {one.node}" for one in nodes if one.verdict is Verdict.CHOSEN)
+    chosen = "".join(f" on {result.node}" for result in nodes if result.verdict is Verdict.CHOSEN)
     return f"{name} would be created{chosen}"
 
 
 def _table(nodes: tuple[NodeVerdict, ...]) -> str:
     return table(
-        ("NODE", "VERDICT", "REASON"), ((one.node, one.verdict.value, one.reason) for one in nodes)
+        ("NODE", "VERDICT", "REASON"),
+        ((result.node, result.verdict.value, result.reason) for result in nodes),
     )

@@ -1,4 +1,4 @@
-"""``blixard vm start``, ``stop``, ``delete`` and the like: one VM, or several side by side."""
+"""``blixard vm start``, ``stop``, ``delete`` and related commands, for one VM or several."""
 
 from __future__ import annotations
 
@@ -159,9 +159,9 @@ async def _each(
     act: Callable[[str], Awaitable[Vm]],
     line: Callable[[Vm], str] = vm_line,
 ) -> None:
-    """Do the same to every VM, and show what came of it in the order of their names here.
+    """Run `act` for each VM concurrently, and print the results in the order of `names`.
 
-    :raises SomeFailed: when all have ended, where several were named.
+    :raises SomeFailed: after all have finished, if several VMs were named and any of them failed.
     """
     under_way = {name: session.about(name) for name in names}
     if len(under_way) == 1:

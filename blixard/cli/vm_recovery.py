@@ -1,4 +1,4 @@
-"""``blixard vm recover`` and ``blixard vm old-disk``: VMs whose host or disk is lost."""
+"""``blixard vm recover`` and ``blixard vm old-disk``: failover after a host or disk is lost."""
 
 from __future__ import annotations
 
@@ -111,12 +111,14 @@ async def recover(
         session.result(reply, _line(reply, dry_run=dry_run))
         return
     done, failed = await side_by_side(under_way, one)
-    session.result(list(done.values()), *(_line(one, dry_run=dry_run) for one in done.values()))
+    session.result(
+        list(done.values()), *(_line(result, dry_run=dry_run) for result in done.values())
+    )
     raise_for(failed, names)
 
 
 async def _vms_of(session: Session, node: str) -> list[str]:
-    """The names of a node's VMs. :raises BlixardError: NOT_FOUND for a mistyped node."""
+    """Return the names of a node's VMs, or raise NOT_FOUND if the node does not exist."""
     vms = await session.client.list_vms(node=node)
     if not vms and node not in {known.name for known in (await session.client.nodes()).nodes}:
         raise BlixardError(Code.NOT_FOUND, f"there is no node {node}", field="from_node")
@@ -124,20 +126,23 @@ async def _vms_of(session: Session, node: str) -> list[str]:
 
 
 def _line(reply: RecoverVmReply, *, dry_run: bool) -> str:
-    vm, how = reply.vm, reply.recovery
+    vm, failover = reply.vm, reply.recovery
     assert vm is not None, "every reply has it"
-    if how is None:
+    if failover is None:
         return f"{vm.spec.name} is on {vm.node}: nothing to do"
-    age = roughly(max(how.at_ms - how.copy_at_ms, 0) / 1000)
-    copy = f"its copy of {moment(how.copy_at_ms)}"
+    age = roughly(max(failover.at_ms - failover.copy_at_ms, 0) / 1000)
+    copy = f"its copy of {moment(failover.copy_at_ms)}"
     if not reply.changed:
-        return f"{how.name} was recovered on {how.target} already, from {copy}: nothing to do"
-    lost = f"{copy}, {age} old: what it wrote on {how.source} after that is lost"
-    if how.off_since:
+        return (
+            f"{failover.name} was recovered on {failover.target} already, "
+            f"from {copy}: nothing to do"
+        )
+    lost = f"{copy}, {age} old: what it wrote on {failover.source} after that is lost"
+    if failover.off_since:
         lost = f"{copy}: it has been off since, so nothing is lost"
     if dry_run:
-        return f"{how.name} would be recovered on {how.target} from {lost}"
-    return f"{how.name} is {vm.status.state.value} on {how.target}, from {lost}"
+        return f"{failover.name} would be recovered on {failover.target} from {lost}"
+    return f"{failover.name} is {vm.status.state.value} on {failover.target}, from {lost}"
 
 
 @command(old_disks, "list")
@@ -154,25 +159,25 @@ async def list_(
 ) -> None:
     """List old disks, with their files. They stay until they are deleted."""
     found = await session.client.old_disks(name, node=node, tenant=tenant)
-    quiet = "".join(f"{one.id}\n" for one in found)
+    quiet = "".join(f"{disk.id}\n" for disk in found)
     session.show(list(found), lambda: quiet if session.settings.quiet else _table(found))
 
 
 def _table(found: Sequence[OldDisk]) -> str:
     rows = (
         (
-            one.id,
-            one.name,
-            one.node,
-            one.state.value + (" (split brain)" if one.split_brain_at_ms else ""),
-            moment(one.at_ms),
-            format_bytes(one.size_bytes) if one.paths else "",
-            " ".join(one.paths),
+            disk.id,
+            disk.name,
+            disk.node,
+            disk.state.value + (" (split brain)" if disk.split_brain_at_ms else ""),
+            moment(disk.at_ms),
+            format_bytes(disk.size_bytes) if disk.paths else "",
+            " ".join(disk.paths),
         )
-        for one in found
+        for disk in found
     )
     headers = ("ID", "VM", "NODE", "STATE", "RECOVERED", "SIZE", "FILES")
-    return owned(headers, rows, (one.tenant for one in found))
+    return owned(headers, rows, (disk.tenant for disk in found))
 
 
 @command(old_disks, "delete", asks="Delete the old disk {ids} for good")
@@ -183,11 +188,11 @@ async def delete(
     """Delete old disks, with all that their guests wrote after the last copy."""
     left = {key: await session.client.delete_old_disk(key) for key in dict.fromkeys(ids)}
     session.result(
-        [{"id": key, "deleted": one is None} for key, one in left.items()],
+        [{"id": key, "deleted": disk is None} for key, disk in left.items()],
         *(
             f"old disk {key} is deleted"
-            if one is None
-            else f"old disk {key} is deleted as soon as {one.node} gets to it"
-            for key, one in left.items()
+            if disk is None
+            else f"old disk {key} is deleted as soon as {disk.node} gets to it"
+            for key, disk in left.items()
         ),
     )

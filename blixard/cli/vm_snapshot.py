@@ -1,4 +1,4 @@
-"""``blixard vm snapshot``: snapshots of VMs."""
+"""``blixard vm snapshot``: creates, lists, deletes and reverts to VM snapshots."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Snapshot = Annotated[
 
 
 class PowerAfter(StrEnum):
-    """What a VM's power is after a revert."""
+    """A VM's power state after a revert."""
 
     AS_IT_WAS = "as-it-was"
     RUNNING = "running"
@@ -79,7 +79,7 @@ async def list_(session: Session, name: Name) -> None:
         session.note(f"{name} is being reverted to {reply.reverting_to}")
     session.show_list(
         reply.snapshots,
-        [one.name for one in reply.snapshots],
+        [snapshot.name for snapshot in reply.snapshots],
         lambda: snapshot_table(reply.snapshots),
     )
 
@@ -139,20 +139,20 @@ async def revert(
 
 
 def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
-    """One line a snapshot."""
+    """Format snapshots as a table."""
     headers = ("NAME", "STATE", "VM", "DISK", "CREATED", "DESCRIPTION")
     return table(
         headers,
         (
             (
-                one.name,
-                one.state.value,
-                f"{one.power.value}, with memory" if one.memory else one.power.value,
-                format_mib(one.disk_mib) if one.disk_mib else "",
-                moment(one.created_at_ms),
-                one.message or one.description,
+                snapshot.name,
+                snapshot.state.value,
+                f"{snapshot.power.value}, with memory" if snapshot.memory else snapshot.power.value,
+                format_mib(snapshot.disk_mib) if snapshot.disk_mib else "",
+                moment(snapshot.created_at_ms),
+                snapshot.message or snapshot.description,
             )
-            for one in snapshots
+            for snapshot in snapshots
         ),
     )
 

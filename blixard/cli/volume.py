@@ -1,4 +1,4 @@
-"""``blixard volume``: disks that outlive the VMs they are attached to."""
+"""``blixard volume``: manages disks that outlive the VMs they are attached to."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ async def delete(
 
 
 async def _settled(session: Session, volume: Volume, wait: bool, patience: int | None) -> Volume:
-    """The volume once its node has done what was asked, or as it is where nobody waits."""
+    """Wait until the node has applied the change, if `wait` is set, and return the volume."""
     if not wait:
         return volume
     limit = _PATIENCE_SECONDS if patience is None else patience

@@ -1,4 +1,4 @@
-"""The check that the daemon uses KVM where KVM works."""
+"""Checks that the daemon uses KVM if KVM works."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
 def accelerator(facts: Facts) -> Iterator[Finding]:
-    """The daemon chooses its accelerator once, at its start, and may have found no KVM then."""
+    """Warn if the daemon emulates guests although KVM works.
+
+    The daemon chooses its accelerator once, at startup, and KVM may have been unavailable then.
+    """
     used = facts.daemon.accelerator
     if not used or facts.wanted.backend != "libvirt":
         return

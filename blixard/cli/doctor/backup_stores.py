@@ -1,4 +1,4 @@
-"""Whether the daemon can write to its stores for backups: it alone sees them as its unit does."""
+"""Checks the backup stores through the daemon, whose systemd unit may see different mounts."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ LOW_BYTES = 1 << 30
 
 
 def backup_stores(facts: Facts) -> Iterator[Finding]:
-    """One for each. VMs run without them, so none makes the command fail."""
+    """Yield findings for each store. VMs run without backup stores, so none is a failure."""
     if facts.daemon.stores_problem:
         message = f"the daemon does not say how its stores are: {facts.daemon.stores_problem}"
         yield Finding(
             check="backups", level=Level.WARN, message=message, remedy="blixard vm backup stores"
         )
-    for one in facts.daemon.stores:
-        room = f"store {one.name} ({one.path}) has {format_bytes(one.free_bytes)} free"
-        if one.problem:
-            yield Finding(check="backups", level=Level.WARN, message=one.problem)
-        elif one.free_bytes < LOW_BYTES:
+    for store in facts.daemon.stores:
+        usage = f"store {store.name} ({store.path}) has {format_bytes(store.free_bytes)} free"
+        if store.problem:
+            yield Finding(check="backups", level=Level.WARN, message=store.problem)
+        elif store.free_bytes < LOW_BYTES:
             remedy = "delete backups, or give it more room"
-            yield Finding(check="backups", level=Level.WARN, message=room, remedy=remedy)
-        elif not (one.damaged_backups or one.damaged_packs):
-            yield Finding(check="backups", level=Level.OK, message=room)
-        yield from _damage(one)
+            yield Finding(check="backups", level=Level.WARN, message=usage, remedy=remedy)
+        elif not (store.damaged_backups or store.damaged_packs):
+            yield Finding(check="backups", level=Level.OK, message=usage)
+        yield from _damage(store)
 
 
 def _damage(store: VmBackupStore) -> Iterator[Finding]:

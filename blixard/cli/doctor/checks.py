@@ -1,4 +1,4 @@
-"""The judgement of a host's facts: pure. Each check gives one finding, or some for a list."""
+"""Evaluates a host's facts, without I/O. Each check yields its findings."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _GROUP, _OTHERS = 0o060, 0o006
 
 
 def judge(facts: Facts) -> tuple[Finding, ...]:
-    """Every finding, in the order of what depends on what."""
+    """Run all checks, with prerequisites before the checks that depend on them."""
     checks = (
         python,
         config,
@@ -60,7 +60,7 @@ def judge(facts: Facts) -> tuple[Finding, ...]:
 
 
 def failed(findings: tuple[Finding, ...]) -> bool:
-    """Whether the host cannot run a node as it is."""
+    """Return whether any finding prevents the host from running a node."""
     return any(finding.level is Level.FAIL for finding in findings)
 
 
@@ -77,7 +77,7 @@ def _fail(check: str, message: str, remedy: str) -> Finding:
 
 
 def python(facts: Facts) -> Iterator[Finding]:
-    """Python's version."""
+    """Check the Python version."""
     version = ".".join(map(str, facts.software.python))
     if facts.software.python[:2] < PYTHON_MIN:
         wanted = ".".join(map(str, PYTHON_MIN))
@@ -87,21 +87,21 @@ def python(facts: Facts) -> Iterator[Finding]:
 
 
 def config(facts: Facts) -> Iterator[Finding]:
-    """The configuration file."""
-    said = facts.config
-    if said.unreadable:
-        yield _warn("config", f"{said.path} cannot be read: {said.unreadable}", "run this as root")
+    """Check the configuration file."""
+    file = facts.config
+    if file.unreadable:
+        yield _warn("config", f"{file.path} cannot be read: {file.unreadable}", "run this as root")
         return
-    for problem in said.problems:
+    for problem in file.problems:
         yield _fail("config", problem, "correct it; docs/configuration.md lists every key")
-    for warning in said.warnings:
+    for warning in file.warnings:
         yield _warn("config", warning, "remove the setting until a version has it")
-    if not said.problems and not said.warnings:
-        yield _ok("config", said.path if said.present else f"no {said.path}: defaults hold")
+    if not file.problems and not file.warnings:
+        yield _ok("config", file.path if file.present else f"no {file.path}: defaults hold")
 
 
 def qemu(facts: Facts) -> Iterator[Finding]:
-    """QEMU's programs; qemu-img is needed with every backend."""
+    """Check QEMU's programs. Every backend needs qemu-img."""
     if facts.software.qemu_img:
         yield _ok("qemu-img", facts.software.qemu_img)
     else:
@@ -125,7 +125,7 @@ def qemu(facts: Facts) -> Iterator[Finding]:
 
 
 def libvirt(facts: Facts) -> Iterator[Finding]:
-    """libvirt: its bindings, its daemon, its hypervisor."""
+    """Check libvirt's Python bindings, daemon and hypervisor."""
     if facts.wanted.backend != "libvirt":
         yield _ok("libvirt", f"not needed: vm.backend is {facts.wanted.backend}")
     elif facts.software.libvirt:
@@ -148,7 +148,7 @@ def libvirt(facts: Facts) -> Iterator[Finding]:
 
 
 def uefi(facts: Facts) -> Iterator[Finding]:
-    """Firmware for VMs with firmware=uefi; all others do without it."""
+    """Check for UEFI firmware, which only VMs with firmware=uefi need."""
     if facts.wanted.backend != "libvirt":
         return
     if facts.software.uefi:
@@ -158,7 +158,7 @@ def uefi(facts: Facts) -> Iterator[Finding]:
 
 
 def tpm(facts: Facts) -> Iterator[Finding]:
-    """The emulator for VMs with a TPM, which Windows 11 wants; all others do without it."""
+    """Check for swtpm, which only VMs with a TPM, such as Windows 11, need."""
     if facts.wanted.backend != "libvirt":
         return
     if facts.software.swtpm:
@@ -172,7 +172,7 @@ def tpm(facts: Facts) -> Iterator[Finding]:
 
 
 def kvm(facts: Facts) -> Iterator[Finding]:
-    """Whether guests run on KVM; without it they are emulated, which is slow but works."""
+    """Check that guests run on KVM. Without KVM they are emulated, which works but is slow."""
     if facts.wanted.backend != "libvirt" or facts.wanted.accelerator == "tcg":
         yield _ok("kvm", "not asked for")
         return
@@ -206,7 +206,7 @@ def kvm(facts: Facts) -> Iterator[Finding]:
 
 
 def kvm_device(facts: Facts) -> Iterator[Finding]:
-    """The device's permissions: QEMU runs as a user of its own and opens it through a group."""
+    """Check the permissions of /dev/kvm, which QEMU's own user opens through a group."""
     device = facts.kvm.device
     if device.mode is None or facts.wanted.backend != "libvirt":
         return
@@ -224,7 +224,7 @@ def kvm_device(facts: Facts) -> Iterator[Finding]:
 
 
 def group(facts: Facts) -> Iterator[Finding]:
-    """The group that owns the sockets, and the caller's membership."""
+    """Check that the group that owns the sockets exists, and that the caller is a member."""
     name, user = facts.access.group, facts.access.user
     if not facts.access.group_exists:
         yield _warn(
@@ -251,10 +251,10 @@ def group(facts: Facts) -> Iterator[Finding]:
 
 
 def sockets(facts: Facts) -> Iterator[Finding]:
-    """The sockets' modes: whoever may open one is an administrator."""
+    """Check the sockets' modes. Any user who can open a socket is an administrator."""
     for socket in facts.access.sockets:
         if socket.mode is None:
-            continue  # the daemon's finding says what that means
+            continue  # the daemon check reports a missing socket
         yield _socket(facts, socket)
 
 
@@ -272,26 +272,26 @@ def _socket(facts: Facts, socket: PathFacts) -> Finding:
 
 
 def daemon(facts: Facts) -> Iterator[Finding]:
-    """Whether the daemon runs and serves."""
-    said = facts.daemon
-    if said.healthy:
-        yield _ok("daemon", f"blixardd {said.version} serves at {said.endpoint}")
-    elif said.denied:
-        yield _warn("daemon", said.message, "join the group, or run this as root")
-    elif said.version:
+    """Check that the daemon is running and ready."""
+    status = facts.daemon
+    if status.healthy:
+        yield _ok("daemon", f"blixardd {status.version} serves at {status.endpoint}")
+    elif status.denied:
+        yield _warn("daemon", status.message, "join the group, or run this as root")
+    elif status.version:
         yield _fail(
-            "daemon", f"blixardd is not ready: {said.message}", "journalctl -u blixardd -n 50"
+            "daemon", f"blixardd is not ready: {status.message}", "journalctl -u blixardd -n 50"
         )
     else:
         yield _fail(
             "daemon",
-            said.message,
+            status.message,
             "systemctl start blixardd; journalctl -u blixardd -n 50",
         )
 
 
 def ports(facts: Facts) -> Iterator[Finding]:
-    """The listeners' ports, where somebody else has them."""
+    """Check that no other process uses the daemon's ports."""
     for port in facts.ports:
         if not port.listening:
             where = "nobody listens" if not facts.daemon.version else "free; opened on first use"
@@ -307,30 +307,30 @@ def ports(facts: Facts) -> Iterator[Finding]:
 
 
 def storage(facts: Facts) -> Iterator[Finding]:
-    """Free space and kind of the file system under the data directory."""
-    said = facts.storage
-    shown = f"{said.path}: {said.free_bytes / (1 << 30):.1f} GiB free on {said.filesystem}"
-    if said.filesystem in VOLATILE:
+    """Check the type and the free space of the data directory's file system."""
+    disk = facts.storage
+    shown = f"{disk.path}: {disk.free_bytes / (1 << 30):.1f} GiB free on {disk.filesystem}"
+    if disk.filesystem in VOLATILE:
         yield _fail(
             "storage",
             f"{shown}, which a reboot empties",
             "put node.data_dir on a disk: every VM and the node's identity live there",
         )
-    elif said.free_bytes < FREE_BYTES_MIN:
+    elif disk.free_bytes < FREE_BYTES_MIN:
         yield _fail("storage", shown, "free space: a full disk stops every write of the node")
-    elif said.filesystem in NETWORK_FILESYSTEMS:
+    elif disk.filesystem in NETWORK_FILESYSTEMS:
         yield _warn(
             "storage", f"{shown}, a network file system", "use a local disk: each write is synced"
         )
-    elif said.free_bytes < FREE_BYTES_LOW:
+    elif disk.free_bytes < FREE_BYTES_LOW:
         yield _warn("storage", shown, "blixard image list --output json | less; delete unused ones")
     else:
-        reflink = "with" if said.filesystem in REFLINK else "without"
+        reflink = "with" if disk.filesystem in REFLINK else "without"
         yield _ok("storage", f"{shown} ({reflink} reflinks)")
 
 
 def direct_io(facts: Facts) -> Iterator[Finding]:
-    """O_DIRECT, which guests' disks are opened with where it is there."""
+    """Check for O_DIRECT, which is used for guests' disks if it is supported."""
     if facts.storage.direct_io is None:
         yield _warn(
             "direct-io", f"not tried: {facts.storage.looked_at} is not writable", "run this as root"
@@ -346,30 +346,30 @@ def direct_io(facts: Facts) -> Iterator[Finding]:
 
 
 def certificate(facts: Facts) -> Iterator[Finding]:
-    """The node's certificate, which the daemon renews by itself at its start."""
-    said = facts.certificate
-    if said.problem:
-        yield _warn("certificate", f"{said.path}: {said.problem}", "run this as root")
-    elif said.not_after is None:
+    """Check the expiry of the node's certificate, which the daemon renews at startup."""
+    cert = facts.certificate
+    if cert.problem:
+        yield _warn("certificate", f"{cert.path}: {cert.problem}", "run this as root")
+    elif cert.not_after is None:
         yield _ok("certificate", "none yet: the first start makes it")
-    elif said.not_after <= facts.now:
+    elif cert.not_after <= facts.now:
         yield _fail(
             "certificate",
-            f"{said.path} ended on {said.not_after:%Y-%m-%d}",
+            f"{cert.path} ended on {cert.not_after:%Y-%m-%d}",
             "systemctl restart blixardd, which renews it",
         )
-    elif said.not_after - facts.now < CERTIFICATE_LOW:
+    elif cert.not_after - facts.now < CERTIFICATE_LOW:
         yield _warn(
             "certificate",
-            f"{said.path} ends on {said.not_after:%Y-%m-%d}",
+            f"{cert.path} ends on {cert.not_after:%Y-%m-%d}",
             "systemctl restart blixardd, which renews it",
         )
     else:
-        yield _ok("certificate", f"valid until {said.not_after:%Y-%m-%d}")
+        yield _ok("certificate", f"valid until {cert.not_after:%Y-%m-%d}")
 
 
 def hook(facts: Facts) -> Iterator[Finding]:
-    """The hook by which libvirt asks which guests may start here."""
+    """Check for the libvirt hook that decides which guests may start on this host."""
     if facts.wanted.backend != "libvirt":
         return
     if facts.system.hook:
@@ -384,7 +384,7 @@ def hook(facts: Facts) -> Iterator[Finding]:
 
 
 def autostart(facts: Facts) -> Iterator[Finding]:
-    """Whether a reboot brings the node back and takes the guests down in order."""
+    """Check that a reboot shuts the guests down cleanly and starts the daemon again."""
     if not facts.system.node_unit:
         yield _warn("autostart", "no systemd here", "start blixardd at boot by other means")
         return
@@ -407,7 +407,7 @@ def autostart(facts: Facts) -> Iterator[Finding]:
 
 
 def confinement(facts: Facts) -> Iterator[Finding]:
-    """The security module that confines guests; its refusals look like missing files."""
+    """Report the security module that confines guests. Its denials look like missing files."""
     if facts.system.selinux_enforcing:
         yield _ok("confinement", "SELinux enforces; refusals: ausearch -m avc -ts recent")
     elif facts.system.apparmor:
@@ -417,6 +417,6 @@ def confinement(facts: Facts) -> Iterator[Finding]:
 
 
 def guest_logs(facts: Facts) -> Iterator[Finding]:
-    """Whether guests' serial logs are bounded."""
+    """Check that the size of guests' serial logs is limited."""
     if facts.wanted.backend == "libvirt":
         yield from judge_guest_logs(facts.guest_logs)

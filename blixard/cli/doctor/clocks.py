@@ -1,4 +1,4 @@
-"""Whether this host's clock is kept right, and whether the members' clocks agree."""
+"""Checks this host's time synchronization, and the clock skew between members."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
 def clock(facts: Facts) -> Iterator[Finding]:
-    """Whether something keeps the clock right: tokens, certificates and request ids carry times."""
+    """Check that the clock is synchronized. Tokens, certificates and request IDs depend on it."""
     if facts.system.clock_synchronized:
         yield Finding(check="clock", level=Level.OK, message="synchronised")
     else:
@@ -22,7 +22,7 @@ def clock(facts: Facts) -> Iterator[Finding]:
 
 
 def clocks(facts: Facts) -> Iterator[Finding]:
-    """How far the members' clocks are apart; nothing for a node that is alone."""
+    """Check the clock skew between members. Yield nothing for a single-node cluster."""
     members = facts.daemon.members
     if len(members) < 2:
         return
@@ -30,5 +30,5 @@ def clocks(facts: Facts) -> Iterator[Finding]:
     for message, remedy in troubles:
         yield Finding(check="clocks", level=Level.WARN, message=message, remedy=remedy)
     if not troubles:
-        seen = (f"{one.name} {offset(one.clock) or 'unknown'}" for one in members)
+        seen = (f"{member.name} {offset(member.clock) or 'unknown'}" for member in members)
         yield Finding(check="clocks", level=Level.OK, message=", ".join(seen))

@@ -1,4 +1,4 @@
-"""``blixard doctor``: gather, judge, show."""
+"""``blixard doctor``: gathers the host's facts, evaluates them, and prints the findings."""
 
 from __future__ import annotations
 
@@ -51,19 +51,19 @@ async def doctor(
 
 
 def text(findings: tuple[Finding, ...], *, quiet: bool = False) -> str:
-    """One line a finding; quiet leaves out what is in order."""
-    shown = [one for one in findings if not quiet or one.level != "ok"]
-    width = max((len(one.check) for one in shown), default=0)
+    """Format one line per finding. `quiet` omits the findings that are OK."""
+    shown = [finding for finding in findings if not quiet or finding.level != "ok"]
+    width = max((len(finding.check) for finding in shown), default=0)
     return "".join(
-        f"{one.level.value:<4}  {one.check:<{width}}  {one.message}"
-        + (f"  -> {one.remedy}\n" if one.remedy else "\n")
-        for one in shown
+        f"{finding.level.value:<4}  {finding.check:<{width}}  {finding.message}"
+        + (f"  -> {finding.remedy}\n" if finding.remedy else "\n")
+        for finding in shown
     )
 
 
 async def gather(session: Session, path: Path, *, probe: bool) -> Facts:
-    """Everything that is checked. The daemon need not run."""
-    from blixard.cli.doctor import gather as of  # noqa: PLC0415 - needs much that others do not
+    """Gather all facts for the checks. The daemon does not have to be running."""
+    from blixard.cli.doctor import gather as of  # noqa: PLC0415 - slow to import
     from blixard.cli.doctor import guest_logs, listeners, scratch_space  # noqa: PLC0415
     from blixard.cli.doctor.networks import network_facts  # noqa: PLC0415
 
@@ -99,7 +99,7 @@ async def gather(session: Session, path: Path, *, probe: bool) -> Facts:
 
 
 async def _runs_guest(wanted: Wanted, *, probe: bool) -> bool | None:
-    """Whether a guest runs on KVM; None where that cannot be tried, or is not to be."""
+    """Return whether a test guest runs on KVM, or None if the probe is disabled or impossible."""
     asked = probe and wanted.backend == "libvirt" and wanted.accelerator != "tcg"
     if not asked or not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return None
@@ -109,11 +109,11 @@ async def _runs_guest(wanted: Wanted, *, probe: bool) -> bool | None:
 
         return await try_guests() is Accelerator.KVM
     except (ImportError, BlixardError):
-        return None  # what is missing has findings of its own
+        return None  # other checks report missing software
 
 
 async def _members(client: AsyncClient) -> tuple[Member, ...]:
-    """Those of the daemon's cluster; none where it does not say."""
+    """Return the members of the daemon's cluster, or an empty tuple if the call fails."""
     try:
         return (await client.members()).members
     except BlixardError:
@@ -123,7 +123,7 @@ async def _members(client: AsyncClient) -> tuple[Member, ...]:
 async def _with_stores(client: AsyncClient, daemon: Daemon) -> Daemon:
     try:
         return replace(daemon, stores=(await client.vm_backup_stores()).stores)
-    except BlixardError as error:  # as where a mount hangs
+    except BlixardError as error:  # for example, if a mount hangs
         return replace(daemon, stores_problem=error.message)
 
 

@@ -1,4 +1,4 @@
-"""What is known of a host before anything is judged. A fact that could not be had says why."""
+"""Defines the facts that are gathered about a host, and the findings that the checks produce."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.model.vm_backup import VmBackupStore
 
 
 class Level(StrEnum):
-    """How bad a finding is. Only FAIL makes the command fail."""
+    """The severity of a finding. Only FAIL makes the command fail."""
 
     OK = "ok"
     WARN = "warn"
@@ -22,7 +22,7 @@ class Level(StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Finding:
-    """One line: what was looked at, how it is, and what to do about it (empty where nothing)."""
+    """The result of a check: its name, severity, message and remedy (empty if none is needed)."""
 
     check: str
     level: Level
@@ -32,7 +32,7 @@ class Finding:
 
 @dataclass(frozen=True, kw_only=True)
 class PathFacts:
-    """A file, socket or directory. `mode` are the permission bits; None where it is absent."""
+    """A file, socket or directory. `mode` is the permission bits; None if the path is absent."""
 
     path: str
     mode: int | None = None
@@ -43,7 +43,7 @@ class PathFacts:
 
 @dataclass(frozen=True, kw_only=True)
 class Software:
-    """Versions; '' where the thing is missing. `problem` says why libvirt gives no answer."""
+    """Software versions; '' if not installed. `libvirt_problem` explains a libvirt failure."""
 
     python: tuple[int, int, int]
     blixard: str
@@ -60,7 +60,7 @@ class Software:
 
 @dataclass(frozen=True, kw_only=True)
 class Kvm:
-    """KVM on this host. `runs_guest` None: not tried, as asked, or unable to."""
+    """The state of KVM on this host. `runs_guest` is None if no test guest was run."""
 
     device: PathFacts
     cpu_flag: bool
@@ -69,60 +69,60 @@ class Kvm:
 
 @dataclass(frozen=True, kw_only=True)
 class Access:
-    """Who may use the daemon's sockets."""
+    """The caller's access to the daemon's sockets."""
 
     group: str
     group_exists: bool
     user: str
     is_root: bool
     is_member: bool
-    in_session: bool  # the membership holds for the running login session
+    in_session: bool  # the group membership is active in the current login session
     sockets: tuple[PathFacts, ...]
 
 
 @dataclass(frozen=True, kw_only=True)
 class Daemon:
-    """What the daemon answers over its socket. `members` are those of its cluster, as it says."""
+    """The status that the daemon reports over its socket, including its cluster's members."""
 
     endpoint: str
     version: str = ""
     healthy: bool = False
-    message: str = ""  # why it is not healthy, or cannot be reached
+    message: str = ""  # why the daemon is unhealthy or unreachable
     denied: bool = False
     members: tuple[Member, ...] = ()
     stores: tuple[VmBackupStore, ...] = ()
-    stores_problem: str = ""  # why it does not say how they are
+    stores_problem: str = ""  # why the stores could not be listed
     split_brains: int = 0
     vms: tuple[Vm, ...] = ()
-    accelerator: str = ""  # of this host's node; '' where it is not known
+    accelerator: str = ""  # used by this host's node; '' if unknown
 
 
 @dataclass(frozen=True, kw_only=True)
 class Port:
-    """A TCP port of the settings, and the process that listens on it."""
+    """A configured TCP port, and the process that listens on it."""
 
     setting: str
     number: int
     listening: bool = False
-    process: str = ""  # name and pid, '' where it cannot be seen
+    process: str = ""  # name and PID; '' if not visible to the caller
     ours: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
 class Storage:
-    """The file system of the data directory, or of the nearest parent that is there."""
+    """The file system of the data directory, or of its nearest existing parent."""
 
     path: str
     looked_at: str
     filesystem: str
     free_bytes: int
     total_bytes: int
-    direct_io: bool | None = None  # None: not to be found out without write access
+    direct_io: bool | None = None  # None if there is no write access to test it
 
 
 @dataclass(frozen=True, kw_only=True)
 class Certificate:
-    """The node's certificate. `problem` says why it cannot be read."""
+    """The node's certificate. `problem` explains why it cannot be read."""
 
     path: str
     not_after: datetime | None = None
@@ -131,9 +131,10 @@ class Certificate:
 
 @dataclass(frozen=True, kw_only=True)
 class System:
-    """The rest of the host. Unit states are systemd's words, '' where there is no systemd.
+    """The host's clock, systemd units and security modules.
 
-    `hook`: libvirt can ask Blixard's hook which guests may start.
+    Unit states are as systemd reports them; '' without systemd. `hook` is whether Blixard's libvirt
+    hook is installed.
     """
 
     clock_synchronized: bool
@@ -146,7 +147,7 @@ class System:
 
 @dataclass(frozen=True, kw_only=True)
 class Config:
-    """The configuration file: `present`, what is wrong with it, and what it warns about."""
+    """The configuration file: whether it is `present`, and its errors and warnings."""
 
     path: str
     present: bool
@@ -157,7 +158,7 @@ class Config:
 
 @dataclass(frozen=True, kw_only=True)
 class Wanted:
-    """What the settings ask of the host."""
+    """The settings that determine what the host must provide."""
 
     backend: str
     accelerator: str
@@ -166,8 +167,9 @@ class Wanted:
 
 @dataclass(frozen=True, kw_only=True)
 class GuestLogs:
-    """How guests' serial logs are written, with libvirt's defaults. `problem` says what could not
-    be read.
+    """The settings for guests' serial logs, with libvirt's defaults.
+
+    `problem` explains why the settings could not be read.
     """
 
     handler: str = "logd"
@@ -179,7 +181,10 @@ class GuestLogs:
 
 @dataclass(frozen=True, kw_only=True)
 class NetworkFacts:
-    """What the networks for VMs need. `bridges` by network; `missing` the networks without one."""
+    """The prerequisites of VM networks.
+
+    `bridges` maps each network to its bridge. `missing` are the networks whose bridge is absent.
+    """
 
     dnsmasq: str = ""
     nat_subnet: str = ""
@@ -190,7 +195,7 @@ class NetworkFacts:
 
 @dataclass(frozen=True, kw_only=True)
 class Facts:
-    """Everything that the checks look at."""
+    """All inputs of the checks."""
 
     now: datetime
     wanted: Wanted

@@ -1,6 +1,6 @@
-"""UEFI firmware on this host, from the descriptions that its packages bring.
+"""Detects UEFI firmware on this host from QEMU's firmware descriptor files.
 
-Source: QEMU's docs/interop/firmware.json, which libvirt goes by as well.
+The format is specified in QEMU's docs/interop/firmware.json, which libvirt also follows.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ DIRECTORIES = (Path("/etc/qemu/firmware"), Path("/usr/share/qemu/firmware"))
 
 
 def has_uefi(directories: Iterable[Path] = DIRECTORIES) -> bool:
-    """Whether a description is of UEFI for our machines without secure boot, and its file there.
+    """Return whether UEFI firmware without secure boot is installed for q35 machines.
 
-    A file in an earlier directory stands for the one of its name in a later one, and an empty
-    one hides it.
+    A descriptor in an earlier directory overrides a descriptor of the same name in a later
+    directory. An empty file disables it.
     """
     found: dict[str, Path] = {}
     for directory in directories:
@@ -28,15 +28,17 @@ def has_uefi(directories: Iterable[Path] = DIRECTORIES) -> bool:
 def _suits(path: Path) -> bool:
     try:
         text = path.read_text()
-        said = json.loads(text) if text.strip() else {}
-        code = Path(said["mapping"]["executable"]["filename"])
+        descriptor = json.loads(text) if text.strip() else {}
+        code = Path(descriptor["mapping"]["executable"]["filename"])
         machines = [
             machine
-            for target in said["targets"]
+            for target in descriptor["targets"]
             if target["architecture"] == "x86_64"
             for machine in target["machines"]
         ]
-        uefi = "uefi" in said["interface-types"] and "secure-boot" not in said["features"]
+        uefi = (
+            "uefi" in descriptor["interface-types"] and "secure-boot" not in descriptor["features"]
+        )
     except (OSError, ValueError, KeyError, TypeError):
-        return False  # another kind of firmware, or no description at all
+        return False  # another kind of firmware, or not a descriptor
     return uefi and any("q35" in machine for machine in machines) and code.exists()

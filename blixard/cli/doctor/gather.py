@@ -1,4 +1,4 @@
-"""Gathering a host's facts: thin, blocking, each gatherer on its own. Nothing is changed."""
+"""Gathers a host's facts. The functions block, are independent, and change nothing."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _TIMEX_BYTES = 512  # struct timex takes 208 on 64-bit Linux
 
 
 def config(path: Path) -> tuple[Config, Settings]:
-    """The configuration file, and the settings that hold (defaults where it is bad)."""
+    """Return the facts of the configuration file, and its settings (defaults if it is invalid)."""
     defaults = load(None, {}, {}).settings
     try:
         present = path.exists()
@@ -54,7 +54,7 @@ def config(path: Path) -> tuple[Config, Settings]:
 
 
 def path_facts(path: str) -> PathFacts:
-    """Mode and owner of a path; absent where it cannot be seen."""
+    """Return a path's mode and owner. An inaccessible path counts as absent."""
     try:
         found = Path(path).stat()
     except OSError:
@@ -76,7 +76,7 @@ def _name(look_up: object, number: int) -> str:
 
 
 def software(libvirt_uri: str) -> Software:
-    """Versions of what a node is built on. Calls libvirt, which may take a while to refuse."""
+    """Return the versions of a node's dependencies. A failing libvirt call can be slow."""
     libvirt, hypervisor, problem = _libvirt(libvirt_uri)
     major, minor, patch = map(int, platform.python_version_tuple())
     return Software(
@@ -104,7 +104,7 @@ def _is_user(name: str) -> bool:
 
 def _libvirt(uri: str) -> tuple[str, str, str]:
     try:
-        # The bindings belong to the host, and clients do without them.
+        # The bindings are a host package, which a client-only installation may lack.
         from blixard.vm.libvirt.versions import versions  # noqa: PLC0415
     except ImportError as error:
         return "", "", f"the Python bindings of libvirt are missing ({error})"
@@ -120,7 +120,7 @@ def _first_line(*command: str) -> str:
 
 
 def _run(*command: str) -> str:
-    """Standard output, or '' where the program is missing or hangs."""
+    """Return a program's standard output, or '' if the program is missing or times out."""
     if shutil.which(command[0]) is None:
         return ""
     try:
@@ -133,7 +133,7 @@ def _run(*command: str) -> str:
 
 
 def kvm(*, runs_guest: bool | None) -> Kvm:
-    """The device and the CPU; whether a guest ran is found out by others."""
+    """Return the facts of /dev/kvm and the CPU. The caller supplies the test guest's result."""
     flags = Path("/proc/cpuinfo").read_text(errors="replace").split()
     return Kvm(
         device=path_facts("/dev/kvm"),
@@ -143,7 +143,7 @@ def kvm(*, runs_guest: bool | None) -> Kvm:
 
 
 def access(settings: Settings) -> Access:
-    """The caller, the group, and the sockets."""
+    """Return the facts of the caller, the sockets' group, and the sockets."""
     name, user = settings.node.group, getpass.getuser()
     try:
         entry = grp.getgrnam(name)
@@ -164,18 +164,18 @@ def access(settings: Settings) -> Access:
 
 
 def storage(data_dir: str) -> Storage:
-    """The file system that holds, or would hold, the data directory."""
-    here = Path(data_dir)
-    while not _seen(here):
-        here = here.parent
-    found = os.statvfs(here)
+    """Return the facts of the file system that holds, or would hold, the data directory."""
+    directory = Path(data_dir)
+    while not _seen(directory):
+        directory = directory.parent
+    found = os.statvfs(directory)
     return Storage(
         path=data_dir,
-        looked_at=str(here),
-        filesystem=filesystem_of(str(here), Path("/proc/self/mountinfo").read_text()),
+        looked_at=str(directory),
+        filesystem=filesystem_of(str(directory), Path("/proc/self/mountinfo").read_text()),
         free_bytes=found.f_bavail * found.f_frsize,
         total_bytes=found.f_blocks * found.f_frsize,
-        direct_io=_direct_io(here),
+        direct_io=_direct_io(directory),
     )
 
 
@@ -187,7 +187,7 @@ def _seen(path: Path) -> bool:
 
 
 def filesystem_of(path: str, mountinfo: str) -> str:
-    """The type of the mount that holds `path`: the longest that is a parent, the last of equals.
+    """Return the file system type of `path`: the longest matching mount point, the last on a tie.
 
     :param mountinfo: the text of /proc/PID/mountinfo (proc(5)).
     """
@@ -213,7 +213,7 @@ def _direct_io(directory: Path) -> bool | None:
 
 
 def certificate(data_dir: str) -> Certificate:
-    """The end of the node's certificate."""
+    """Return the expiry of the node's certificate."""
     path = Path(data_dir, "pki", "node.pem")
     try:
         text = path.read_bytes()
@@ -226,7 +226,7 @@ def certificate(data_dir: str) -> Certificate:
 
 
 def system() -> System:
-    """Clock, units and security modules."""
+    """Return the facts of the clock, systemd units and security modules."""
     units = Path("/run/systemd/system").is_dir()
     return System(
         clock_synchronized=_clock_synchronized(),
@@ -249,6 +249,6 @@ def _text(path: str) -> str:
 
 
 def _clock_synchronized() -> bool:
-    """The kernel's own word; reading it needs no privilege."""
+    """Return the kernel's clock synchronization status. Reading it needs no privilege."""
     libc = ctypes.CDLL(None, use_errno=True)
     return int(libc.adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))) not in {_TIME_ERROR, -1}

@@ -1,4 +1,4 @@
-"""Whether guests' serial logs are bounded: what libvirt's settings say, and the judgement.
+"""Checks that libvirt's settings limit the size of guests' serial logs.
 
 Sources: the comments in libvirt's qemu.conf (stdio_handler) and virtlogd.conf (max_size,
 max_backups).
@@ -21,7 +21,7 @@ _MIB = 1 << 20
 def gather(
     qemu: Path = QEMU_CONF, virtlogd: Path = VIRTLOGD_CONF, logrotate: Path = LOGROTATE
 ) -> GuestLogs:
-    """What is set on this host."""
+    """Read this host's log settings."""
     try:
         handler = _value(qemu, "stdio_handler") or "logd"
         size = _value(virtlogd, "max_size")
@@ -37,7 +37,7 @@ def gather(
 
 
 def judge(logs: GuestLogs) -> Iterator[Finding]:
-    """One finding."""
+    """Yield the finding for the log settings."""
     if logs.problem:
         yield _finding(Level.WARN, f"not looked at: {logs.problem}", "run this as root")
     elif logs.handler == "logd" and logs.max_bytes:
@@ -65,7 +65,7 @@ def _finding(level: Level, message: str, remedy: str = "") -> Finding:
 
 
 def _value(path: Path, key: str) -> str:
-    """The last setting of a key; '' where there is none, or no file."""
+    """Return the last value of a key in a file, or '' if the key or the file is missing."""
     try:
         text = path.read_text()
     except FileNotFoundError:

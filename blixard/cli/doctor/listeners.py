@@ -1,4 +1,4 @@
-"""Who listens on a TCP port, from /proc (proc(5))."""
+"""Finds the processes that listen on TCP ports, from /proc (proc(5))."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class _Process(NamedTuple):
 
 
 def ports(wanted: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple[Port, ...]:
-    """The state of each port, by the setting that names it; port 0 (any) is left out."""
+    """Return the state of each port in `wanted` (setting to port). Port 0 (any) is skipped."""
     tables = [proc / "net" / name for name in ("tcp", "tcp6")]
     found = listening([table.read_text() for table in tables if table.exists()])
     inodes = {number: found.get(number, set()) for number in wanted.values()}
@@ -44,7 +44,7 @@ def _port(setting: str, number: int, inodes: set[str], owners: Mapping[str, _Pro
 
 
 def listening(tables: Iterable[str]) -> dict[int, set[str]]:
-    """Socket inodes of the listeners, by port.
+    """Return the inodes of the listening sockets, keyed by port.
 
     :param tables: the texts of /proc/net/tcp and /proc/net/tcp6.
     """
@@ -59,7 +59,7 @@ def listening(tables: Iterable[str]) -> dict[int, set[str]]:
 
 
 def _owners(inodes: set[str], proc: Path) -> dict[str, _Process]:
-    """The process by inode, of those whose descriptors the caller may see."""
+    """Map socket inodes to processes, for the processes whose descriptors are readable."""
     found: dict[str, _Process] = {}
     for process in (entry for entry in proc.iterdir() if entry.name.isdigit()):
         if held := inodes & _sockets(process / "fd"):
@@ -69,15 +69,15 @@ def _owners(inodes: set[str], proc: Path) -> dict[str, _Process]:
 
 def _sockets(descriptors: Path) -> set[str]:
     found = set()
-    with suppress(OSError):  # the process ended, or belongs to somebody else
+    with suppress(OSError):  # the process exited, or belongs to another user
         for descriptor in descriptors.iterdir():
-            with suppress(OSError):  # closed since; the directory's own is always among these
+            with suppress(OSError):  # closed since; always true of the directory's own descriptor
                 found.add(str(descriptor.readlink()).removeprefix("socket:[").removesuffix("]"))
     return found
 
 
 def _process(directory: Path) -> _Process:
-    """Its short name alone is told: arguments may hold secrets."""
+    """Describe a process by its short name only, because its arguments may contain secrets."""
     name, command = "a process that ended", ""
     with suppress(OSError):
         name = (directory / "comm").read_text(errors="replace").strip()

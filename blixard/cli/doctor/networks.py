@@ -1,4 +1,4 @@
-"""The networks for VMs: what the host has for them, and what is to be done."""
+"""Checks the host's prerequisites for VM networks."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from blixard.cli.doctor.facts import Facts, Finding, Level, NetworkFacts
 from blixard.config.settings import Settings
 from blixard.vm.network_table import colliding_route
 
-# Where libvirtd looks for programs; the caller's own PATH may lack the directories of root.
+# The directories in which libvirtd looks for programs. The caller's PATH may lack the sbin ones.
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def network_facts(settings: Settings, interfaces: Path = Path("/sys/class/net")) -> NetworkFacts:
-    """What is there for the networks of the settings."""
+    """Gather the facts for network nat and the configured networks."""
     subnet, name = settings.vm.nat_subnet, settings.vm.nat_network
     routes = Path("/proc/net/route").read_text()
     bridges = {name: network.bridge for name, network in settings.networks.items()}
-    there = {one for one in bridges.values() if (interfaces / one / "bridge").is_dir()}
+    existing = {bridge for bridge in bridges.values() if (interfaces / bridge / "bridge").is_dir()}
     return NetworkFacts(
         dnsmasq=shutil.which("dnsmasq", os.X_OK, _PATH) or "",
         nat_subnet=subnet,
         colliding_route=colliding_route(subnet, name, routes),
         bridges=bridges,
-        missing=tuple(name for name, one in sorted(bridges.items()) if one not in there),
+        missing=tuple(name for name, bridge in sorted(bridges.items()) if bridge not in existing),
     )
 
 
 def networks(facts: Facts) -> Iterator[Finding]:
-    """What nat needs, and the bridges of the configuration."""
+    """Check the prerequisites of network nat, and the configured bridges."""
     if facts.wanted.backend != "libvirt":
         return
     found, problem, remedy = facts.networks, "", ""

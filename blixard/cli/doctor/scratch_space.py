@@ -1,4 +1,6 @@
-"""The free space for what guests overwrite while a backup or replication reads their disks."""
+"""Checks the free space for scratch files, which hold blocks that a guest overwrites while a backup
+or replication reads its disks.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ LOW_BYTES = 10 << 30
 
 
 def free_bytes() -> int | None:
-    """None where the directory cannot be examined. Blocks."""
+    """Return the scratch directory's free space, or None if it is inaccessible. Blocking."""
     try:
         return shutil.disk_usage(DIRECTORY).free
     except OSError:
@@ -20,7 +22,7 @@ def free_bytes() -> int | None:
 
 
 def scratch_space(facts: Facts) -> Iterator[Finding]:
-    """The directory is usually on the small root file system, not with the VMs' disks."""
+    """Warn if scratch space is low. It is often on a small root file system, not with the disks."""
     free = facts.scratch_free_bytes
     if free is None or facts.wanted.backend != "libvirt":
         return

@@ -1,4 +1,4 @@
-"""Whether a VM ran on two hosts after a failover."""
+"""Checks whether a VM ran on two hosts after a failover."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
 def split_brains(facts: Facts) -> Iterator[Finding]:
-    """A warning only: the host works, but an operator has diverged data to look at."""
+    """Warn about split brains. The host works, but an operator has diverged data to review."""
     if count := facts.daemon.split_brains:
         yield Finding(
             check="split brain",

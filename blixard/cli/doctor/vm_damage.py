@@ -1,4 +1,4 @@
-"""Damage that the cluster has found in the disks and replicas of its VMs."""
+"""Reports damage that the cluster has found in the disks and replicas of its VMs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
 def vm_damage(facts: Facts) -> Iterator[Finding]:
-    """One warning for each damaged VM and replica. The node works, so the command does not fail."""
+    """Warn about each damaged VM and replica. The node works, so the command does not fail."""
     for vm in facts.daemon.vms:
         name, protection = vm.spec.name, vm.status.protection
         if vm.status.disk_damage:
