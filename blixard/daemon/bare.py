@@ -67,7 +67,7 @@ class NoImages:
 
 
 class NoTunnels:
-    """`blixard.vm.tunnels.Tunnels` stub for a node without peer connections."""
+    """`blixard.vm.tunnels.Tunnels` stub for a node without peers."""
 
     async def make_ready(self) -> None:
         """Do nothing: there is no tunnel process to start."""

@@ -90,7 +90,7 @@ class Core(FrugalConnection):
             first.stateless_reset_token = tokens.token(first.cid)
         self._control = self._loss._cc
         if isinstance(self._control, Bbr):
-            self._loss._pacer = self._control  # type: ignore[assignment]Bbr is a valid pacer
+            self._loss._pacer = self._control  # type: ignore[assignment]  # a valid pacer
 
     def datagrams_to_send(self, now: float) -> list[tuple[bytes, Any]]:
         """As QuicConnection."""
