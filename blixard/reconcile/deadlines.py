@@ -92,12 +92,8 @@ def progress_in_queue(
     """
     if migration.state is not _S.PREPARING:
         return progress_of(migration)
-    ahead = (
-        other
-        for other in active
-        if (cluster_limit or other.target == migration.target)
-        and (other.state is not _S.PREPARING or other.created_at_ms <= migration.created_at_ms)
-    )
+    # Slots are not granted in order of age, so a younger migration can be ahead as well.
+    ahead = (other for other in active if cluster_limit or other.target == migration.target)
     return tuple(map(progress_of, ahead))
 
 

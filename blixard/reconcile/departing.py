@@ -21,10 +21,12 @@ from blixard.model.operation import MigrationWay, OperationRecord, OperationStat
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.arriving import advance, clear_way
+from blixard.reconcile.disk_checks import check_before_start
 from blixard.reconcile.last_writes import ended_after_sending
 from blixard.reconcile.migration_ports import MigrationPorts, Offer, decode
 from blixard.reconcile.migrations import end_state, is_forced_off, why_stay
 from blixard.reconcile.shutting_down import shut_down
+from blixard.scheduler.replica_warnings import has_replica_on
 from blixard.vm.backend import DomainState
 from blixard.vm.migrating import Pace, Sent, Stage
 from blixard.vm.serial import uninterrupted
@@ -114,6 +116,9 @@ class Departure:
             return
         self._one = replace(operation, turn=operation.turns + 1, sending=True)
         try:
+            # The migration drops a replica on the target, which may be the last good copy.
+            if operation.way is MigrationWay.OFFLINE and has_replica_on(vm, operation.target):
+                await check_before_start(self._ports.vms, vm)
             if operation.way is MigrationWay.RESTART:
                 await self._shut_down()
                 if self._why_stay():
@@ -362,8 +367,13 @@ class Departure:
         vm = self._newest_vm()
         if not vm.deleting and vm.power is Power.RUNNING:
             if await self._has_crashed():
-                await self._ports.vms.backend.start(vm.uuid)
-                reason = f"{reason}; its process had ended, and it was started again"
+                try:
+                    await check_before_start(self._ports.vms, vm)
+                except BlixardError as error:
+                    reason = f"{reason}; its process had ended: {error.message}"
+                else:
+                    await self._ports.vms.backend.start(vm.uuid)
+                    reason = f"{reason}; its process had ended, and it was started again"
             elif self._one.way is MigrationWay.RESTART:
                 await self._ports.vms.backend.start(vm.uuid)
         await advance(self._ports, self._newest(), state, reason)

@@ -208,7 +208,7 @@ class Worker:
     async def _take(self, step: Step, record: VmRecord, seen: Observation | None) -> None:
         if step in _ON_AN_IMAGE:  # Before taking a slot, because fetching an image can take long.
             await check_disk(self._ports, record)
-            if step is Step.START and seen is not None and is_off(seen):
+            if step is not Step.DEFINE and seen is not None and is_off(seen):
                 await check_before_start(self._ports, record)
             if not await self._images.come(record, discs=step is Step.DEFINE):
                 return

@@ -16,6 +16,7 @@ from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_damage import known_damage
 from blixard.state.image_sources import sources_of_image
 
 
@@ -48,6 +49,8 @@ def media(
     :param tenant: the VM's tenant.
     :raises BlixardError: naming the disk or CD-ROM that the VM cannot have.
     """
+    if record is not None:
+        _check_replica_kept(record, spec)
     holders = state.volume_holders() if spec.disks else {}
     disks, fresh = [], []
     for position, disk in enumerate(spec.disks):
@@ -127,6 +130,22 @@ def _absent(volume: VolumeRecord | None) -> VolumePlan:
         return VolumePlan(None)
     body = c.DeleteVolume(name=volume.name, expect_revision=volume.revision)
     return VolumePlan(body, before=volume, actions=("delete",))
+
+
+def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
+    """Refuse to detach a damaged volume: the next replica would lack its only good copy."""
+    if not (record.has_copy and spec.protect.copies):
+        return
+    attached = {"", *(disk.volume for disk in spec.disks)}
+    for damage in known_damage(record):
+        if damage.volume not in attached:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"volume {damage.volume} is damaged, and detaching it would delete its good "
+                f"replica: run blixard vm recover {record.name}, or give up the replica with "
+                "--copies 0",
+                field="spec.disks",
+            )
 
 
 def _check_free(volume: VolumeRecord, holder: VmRecord | None, node: str, field: str) -> None:

@@ -24,6 +24,7 @@ from blixard.state.affinity import going_with
 from blixard.state.clock_skew import why_clock_wrong
 from blixard.state.clones import OFF
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_damage import known_damage
 from blixard.state.levels import why_not_yet
 from blixard.state.operations import why_not_moved
 from blixard.state.silence import why_unknown
@@ -187,6 +188,12 @@ def objections(
         return
     if reason := why_unknown(state, vm.node):
         yield Objection(reason, "vm_name")
+    if known_damage(vm) and replica_warnings.has_replica_on(vm, target):
+        yield Objection(
+            f"VM {vm.name} has a damaged disk, and the migration would drop its good replica on "
+            f"node {target}: run blixard vm recover {vm.name}",
+            where,
+        )
     general = [
         objection._replace(field=where)
         for objection in placement.objections(state, vm, target, going)

@@ -17,6 +17,7 @@ from blixard.scheduler import nics
 from blixard.scheduler.clones import copy_name
 from blixard.scheduler.platform import why_not_started
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_damage import known_damage
 from blixard.state.restores import why_not_taken_over
 from blixard.state.silence import why_unknown
 from blixard.state.vm_recoveries import is_at_hand, newest
@@ -140,3 +141,15 @@ def _free_name(
     stem = volume[: validate.DISK_SERIAL_BYTES - 4].rstrip("-")
     names = chain([first], (f"{stem}-{number}" for number in count(2)))
     return next(n for n in names if n not in taken and validate.disk_serial(n) not in serials)
+
+
+def check_no_newer_replica(vm: VmRecord, backup_at_ms: int) -> None:
+    """Refuse to replace a damaged VM if that would discard a replica newer than the backup."""
+    newer = (kept.is_whole and kept.taken_at_ms > backup_at_ms for kept in vm.kept_standbys)
+    if known_damage(vm) and any(newer):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} has a replica that is newer than the backup, and a restore would "
+            f"discard it: run blixard vm recover {vm.name}, or give the backup's ID",
+            field="backup",
+        )

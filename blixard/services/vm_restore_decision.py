@@ -185,6 +185,8 @@ class Return:
         if current.node != self._ctx.core.node:
             message = f"VM {current.name} is on {current.node} now: ask again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
+        if not self._request.backup:
+            restores.check_no_newer_replica(current, self.backup.created_at_ms)
         return current
 
     def _wish(self, spec: VmSpec, image: ImageRecord) -> Wish:

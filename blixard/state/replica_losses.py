@@ -6,6 +6,7 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeState
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_damage import described, known_damage
 from blixard.state.silence import why_unknown
 
 
@@ -39,6 +40,8 @@ def why_source_in_doubt(state: ClusterState, vm: VmRecord) -> str:
     """Return why the disks on the VM's own node may be lost, or '' if nothing suggests it."""
     if silent := why_unknown(state, vm.node):
         return silent
+    if damage := known_damage(vm):
+        return f"on node {vm.node}, {described(damage)}"
     if vm.report.state is VmState.FAILED:
         return f"the VM has failed on node {vm.node}"
     if vm.recovering:

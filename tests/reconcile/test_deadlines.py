@@ -193,6 +193,16 @@ def test_a_queued_migration_progresses_with_the_one_ahead(
     assert (len(marks) == 2) is counts
 
 
+def test_a_queued_migration_progresses_with_a_younger_one_that_got_the_slot() -> None:
+    queued = migration(migrating("preparing"))
+    younger = replace(queued, id="o2", created_at_ms=queued.created_at_ms + 1)
+    marks = {
+        progress_in_queue(queued, (queued, replace(younger, message=message)), cluster_limit=False)
+        for message in ("fetches 10%", "fetches 90%")
+    }
+    assert len(marks) == 2
+
+
 def test_not_even_force_migrates_to_a_silent_node() -> None:
     with pytest.raises(BlixardError, match="node n2 has not answered"):
         plan_move(silent(cluster(record("a")), "n2"), Move(vm="a", target="n2", force=True))
