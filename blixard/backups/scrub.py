@@ -87,6 +87,11 @@ class Scrubber:
                 if not failing:  # a read-only store fails at every poll
                     _log.warning("cannot scrub a backup store", store=self._name, error=str(error))
                 failing = True
+            except (
+                OSError,
+                RuntimeError,
+            ):  # out of descriptors or threads: must not end the daemon
+                _log.exception("cannot start a scrub", store=self._name)
 
     async def step(self) -> bool:
         """Do one slice of the due work; return whether more is left. :raises BlixardError:"""

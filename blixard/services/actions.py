@@ -104,7 +104,7 @@ def _create_vm(state: ClusterState, body: c.CreateVm, called: str) -> Iterator[A
 def _import_vm(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:
     yield from _new_vm(state, body.vm, called)
     if (old := restores.replaced(state, body)) is not None:  # the old VM's data is lost
-        yield Action(called, of(old))
+        yield Action(called, of(old), needed=True)
         if old.node != body.vm.node:
             yield from (Action("VmService/RecoverVm", of(vm), needed=True) for vm in (old, body.vm))
         yield from (

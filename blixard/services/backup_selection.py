@@ -44,7 +44,8 @@ async def select(
     for label, why in found.unreadable.items():
         # Falling back to an older backup would silently restore older data than was asked for.
         newer = backup is None or label.id > backup.id
-        if newer and (source is None or label.uuid == source.uuid or not found.backups):
+        related = source is None or label.uuid in {source.uuid, backup and backup.uuid}
+        if newer and (related or not found.backups):
             raise unusable(label.id, label.name, why)
     if backup is None and found.backups:
         raise needs_id(ctx, name, source, found.backups, field="backup")

@@ -7,9 +7,9 @@ from functools import partial
 
 import msgspec
 
-from blixard.backups import contents
-from blixard.backups.manifest import Content, label_of
+from blixard.backups.manifest import label_of
 from blixard.backups.packs import Damaged
+from blixard.backups.verifying import Assessor
 from blixard.backups.visit import Store
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import command as c
@@ -189,22 +189,16 @@ def told(hindrance: str, schedule: ScheduleRecord) -> str:
 
 
 def _wholeness(store: Store, backups: Sequence[VmBackup]) -> dict[str, bool]:
-    """Return, by ID, whether a backup has all its chunks and no known damage. Blocking.
+    """Return, by ID, whether a backup can be restored as far as is known. Blocking.
 
-    The backups of a VM share most of their chunk lists, so each list is checked only once.
+    A marked pack alone does not condemn a backup: the chunks that it needs there may be intact.
     """
-    lists: dict[str, bool] = {}
-
-    def has(name: str) -> bool:
-        if name not in lists:
-            lists[name] = contents.is_whole(store.pieces, Content(lists={0: name}))
-        return lists[name]
+    assessor = Assessor(store.pieces)
 
     def is_whole(backup: VmBackup) -> bool:
         try:
-            body = store.directory.manifest(label_of(backup)).body
+            return not assessor.problem(store.directory.manifest(label_of(backup)).body)
         except (Damaged, FileNotFoundError):
             return False
-        return all(has(name) for _, content in body.contents() for name in content.lists.values())
 
     return {backup.id: is_whole(backup) for backup in backups}

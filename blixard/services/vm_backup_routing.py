@@ -28,8 +28,9 @@ def store_node(state: ClusterState, here: str, request: Any) -> str:
         if old is not None and request.host_is_off:
             usable = request.node in state.nodes and state.level >= INTEGRITY_LEVEL
             return request.node if usable else here
-        if old is not None:  # if its node is unreachable, fail here with a hint at host_is_off
-            return here if why_unknown(state, old.node) else old.node
+        if old is not None and not why_unknown(state, old.node):
+            return old.node
+        # If the VM's node is unreachable, the node chosen below fails with a hint at host_is_off.
     if request.node:
         named: str = request.node
         return named if named in state.nodes else here

@@ -19,6 +19,7 @@ from blixard.daemon.timekeeping import unix_ms
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.vm_backup import VmBackupStore
+from blixard.services.scheduled_backups import _wholeness
 from blixard.vm.fake import content
 from tests.backups.conftest import IMAGE
 from tests.support.node import ROLES, InProcessNode
@@ -247,3 +248,17 @@ def test_when_a_scrub_is_due(finished_ago_ms: int, cursor: str, due: bool) -> No
     now_ms = unix_ms()
     state = ScrubState(finished_at_ms=now_ms - finished_ago_ms, cursor=cursor)
     assert scrub_is_due(state, now_ms, WEEK_MS) is due
+
+
+async def test_retention_counts_a_backup_as_whole_if_its_part_of_a_marked_pack_is(
+    node: InProcessNode,
+) -> None:
+    first = await back_up(node)
+    content.write(disk(node), 0, noise("later", 16 * BLOCK))
+    second = await back_up(node)
+    flip_bit(node, IN_ROOT_DISK)
+    problems = await verdicts(node)
+    assert (bool(problems[first.id]), problems[second.id]) == (True, "")
+    async with node.pipeline.core.backups.visit("nas") as visit:
+        whole = await visit.run(lambda store: _wholeness(store, [first, second]))
+    assert whole == {first.id: False, second.id: True}

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from blixard.model.cluster import Role
+from blixard.model.command import NoteSilence
 from blixard.model.errors import Code
+from blixard.model.requests import RestoreVmRequest
+from blixard.services.vm_backup_routing import store_node
+from tests.state.test_cordons import cluster, record
+from tests.state.test_operations import told
 from tests.support.node import InProcessNode
 from tests.support.vm_backups import back_up, refusal, restore
 
@@ -18,3 +23,9 @@ async def test_host_is_off_takes_an_admin_and_a_vm_to_replace(node: InProcessNod
     ):
         invalid = await refusal(restore(node, **fields))
         assert (invalid.code, invalid.field) == (Code.INVALID_ARGUMENT, field)
+
+
+def test_without_host_is_off_the_named_node_explains_the_refusal() -> None:
+    state = told(cluster(record("b", node="n2")), NoteSilence(node="n2", silent=True))
+    assert store_node(state, "n3", RestoreVmRequest(name="b", replace=True, node="n1")) == "n1"
+    assert store_node(state, "n3", RestoreVmRequest(name="b", replace=True)) == "n3"

@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+from blixard.model.cluster import Role
 from blixard.model.errors import Code
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.vm.fake import content
 from tests.backups.test_restoring import stop
+from tests.permissions.test_actions import set_policy
 from tests.support.node import InProcessNode
-from tests.support.vm_backups import back_up, disk, disks, listed, refusal, restore, verdicts
+from tests.support.vm_backups import (
+    back_up,
+    disk,
+    disks,
+    listed,
+    refusal,
+    restore,
+    store_of,
+    verdicts,
+)
 
 
 async def recreate(node: InProcessNode) -> None:
@@ -107,3 +118,28 @@ async def test_one_vm_replaces_another_when_both_are_named(node: InProcessNode) 
     await node.wait("web1", WaitCondition.ABSENT)
     error = await refusal(restore(node, new_name="staging", replace=True))
     assert first.id in error.message and second.id in error.message
+
+
+async def test_an_unreadable_newest_backup_of_a_namesake_is_not_skipped(
+    node: InProcessNode,
+) -> None:
+    backups = sorted([await back_up(node), await back_up(node)], key=lambda backup: backup.id)
+    (manifest,) = store_of(node).rglob(f"*{backups[-1].id}*")
+    manifest.write_bytes(b"damaged")
+    await recreate(node)
+    assert backups[-1].id in (await refusal(restore(node, new_name="rescue"))).message
+
+
+async def test_a_permit_for_one_vm_does_not_allow_overwriting_another(node: InProcessNode) -> None:
+    await back_up(node)
+    await stop(node)
+    await node.apply("other", image="tiny", state=DesiredState.STOPPED)
+    await node.wait("other", WaitCondition.STOPPED)
+    text = (
+        'permit (principal, action == Action::"VmService/RestoreVm", resource) '
+        'when { resource.name == "web1" };'
+    )
+    await set_policy(node, text)
+    denied = await refusal(restore(node, new_name="other", replace=True, role=Role.VIEWER))
+    assert denied.code is Code.PERMISSION_DENIED
+    await restore(node, replace=True, role=Role.VIEWER)
