@@ -12,7 +12,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAct
 
 
 class ActionModule(ApiAction):
-    """Calls the API from the controller where it can; see plugin_utils._action."""
+    """Calls the API from the controller when possible; see plugin_utils._action."""
 
     SPEC = IMAGE
     SEARCHED_PATHS = ("path", "controller_path")

@@ -14,7 +14,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAct
 
 
 class ActionModule(ApiAction):
-    """Calls the API from the controller where it can; see plugin_utils._action."""
+    """Calls the API from the controller when possible; see plugin_utils._action."""
 
     SPEC = VM_COPY
 
@@ -30,7 +30,7 @@ class ActionModule(ApiAction):
 
     @contextmanager
     def _source(self, params: dict) -> Iterator[str | None]:
-        """The controller's file that goes into the guest, decrypted; None if there is none."""
+        """Yield the path of the decrypted controller file to copy into the guest, or None if there is no such file."""
         if params["direction"] != "to_vm" or not params["src"]:
             yield None
             return

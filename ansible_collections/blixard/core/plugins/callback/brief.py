@@ -29,10 +29,10 @@ from ansible.playbook.task_include import TaskInclude
 from ansible.plugins.callback import CallbackBase
 
 LABEL_CHARS = 48
-"""The widest column of task names; a longer name pushes its own line to the right."""
+"""Maximum width of the task name column. A longer name shifts only its own line."""
 
 CHECKS = ("validate_argument_spec", "ansible.builtin.validate_argument_spec")
-"""What a role begins with; it has nothing to say unless it fails."""
+"""The argument validation that starts a role. Shown only if it fails."""
 
 STATUS_COLORS = {
     "ok": C.COLOR_OK,
@@ -46,7 +46,7 @@ STATUS_COLORS = {
 
 
 class CallbackModule(CallbackBase):
-    """Prints a line when a result arrives; nothing is known that would be worth one before."""
+    """Prints one line per result, and nothing when a task starts."""
 
     CALLBACK_VERSION = 2.0
     CALLBACK_TYPE = "stdout"
@@ -63,7 +63,7 @@ class CallbackModule(CallbackBase):
     def v2_playbook_on_play_start(self, play):
         names = [_name(task) for task in _tasks(play.get_tasks())]
         labels = [len(_label("TASK", name)) for name in names if "{{" not in name]
-        # What a role includes is not known yet.
+        # The tasks that a role includes are not known yet.
         self._width = LABEL_CHARS if play.get_roles() else min(LABEL_CHARS, max(labels, default=0))
         known = play.get_variable_manager().get_vars(play=play)
         self._many_hosts = len(known["ansible_play_hosts_all"]) > 1
@@ -110,9 +110,9 @@ class CallbackModule(CallbackBase):
         self._line(result, "retrying", text="{0} attempts left".format(left))
 
     def v2_on_file_diff(self, result):
-        # Comes before the task's own line, which is to stand above it.
+        # This hook runs before the task's result line is printed, so keep the diff and print it afterwards.
         found = _data(result).get("results", [_data(result)])
-        diffs = [one["diff"] for one in found if one.get("diff") and one.get("changed")]
+        diffs = [entry["diff"] for entry in found if entry.get("diff") and entry.get("changed")]
         self._diffs[_key(result)] = "".join(self._get_diff(diff) for diff in diffs)
 
     def v2_playbook_on_include(self, included_file):
@@ -161,7 +161,7 @@ class CallbackModule(CallbackBase):
         )
         if more:
             self._display.display(textwrap.indent(more, "    "), color=STATUS_COLORS[status])
-        # A debug task is verbose by itself, and its message stands above.
+        # A debug task is always verbose, but its message has already been printed.
         verbose = self._run_is_verbose(result) and (self._display.verbosity or not head)
         if not _hidden(data) and verbose:
             if self._display.verbosity and status == "failed":
@@ -169,7 +169,7 @@ class CallbackModule(CallbackBase):
             self._display.display(textwrap.indent(self._dump_results(data, indent=4), "    "))
 
     def _column(self, result):
-        """The task's name in front of its first line, blanks in front of its others."""
+        """Return the task's label for its first line, and padding for later lines."""
         uuid = _task(result)._uuid
         if uuid == self._last_uuid:
             return " " * self._width
@@ -179,7 +179,7 @@ class CallbackModule(CallbackBase):
 
 
 def _tasks(entries):
-    """The tasks of a play's list, which nests blocks as lists."""
+    """Yield the explicit tasks of a play, flattening nested blocks."""
     for entry in entries:
         if isinstance(entry, list):
             yield from _tasks(entry)
@@ -190,7 +190,7 @@ def _tasks(entries):
 
 
 def _name(task):
-    """Its own name, without that of its role."""
+    """Return the task's name without the role prefix."""
     return (task.name or task.get_name()).strip()
 
 
@@ -198,7 +198,7 @@ def _label(kind, name):
     return "{0} [{1}]".format(kind, name)
 
 
-# ansible-core 2.18 has the underscored names only; those go away after 2.23.
+# ansible-core 2.18 has only the underscored attributes, which are removed after 2.23.
 
 
 def _data(result):
@@ -230,7 +230,7 @@ def _hidden(data):
 
 
 def _text(data, status):
-    """What a line says after the status."""
+    """Return the text that follows the status on a result line."""
     if _hidden(data):
         return "(hidden by no_log)"
     texts = [data["msg"] if isinstance(data.get("msg"), str) else ""]

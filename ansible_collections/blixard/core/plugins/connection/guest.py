@@ -119,21 +119,21 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params
 
 HOME = "/root"
-"""Where commands begin and relative paths lead, as after a login."""
+"""Working directory for commands and base of relative paths, as after a login."""
 COMMAND_BYTES_MAX = 60_000
-"""The API takes 64 KiB of arguments."""
+"""The API accepts at most 64 KiB of arguments."""
 PRIVATE = 0o600
 
 display = Display()
 
 
 class Connection(ConnectionBase):
-    """Each command and each file is one call of the API. There is no session in the guest."""
+    """Runs each command and file transfer as an API call. There is no session in the guest."""
 
     transport = "blixard.core.guest"
     has_pipelining = True
     has_tty = False
-    # With this, Ansible leaves out sudo for `become_user: root`: a guest need not have it.
+    # Makes Ansible skip sudo for `become_user: root`. The guest may not have sudo.
     default_user = "root"
 
     _client: Client | None = None
@@ -146,7 +146,7 @@ class Connection(ConnectionBase):
         super().exec_command(cmd, in_data=in_data, sudoable=sudoable)
         script, stdin = f"cd {HOME} 2>/dev/null; {cmd}", in_data or b""
         with self._calling(f"EXEC {cmd}") as (client, vm):
-            # What is too long for one call goes into a file, which is removed as soon as it is open.
+            # Input or a script that is too long for one call goes into a file, which is deleted once it is open.
             if len(stdin) > _guest.STDIN_BYTES_MAX:
                 path = _scratch_path()
                 _guest.put_bytes(client, vm, stdin, path, PRIVATE)
@@ -199,7 +199,7 @@ def _scratch_path() -> str:
 
 
 def _failure(error: ApiError) -> AnsibleError:
-    """An unreachable host, which `wait_for_connection` and `reboot` wait out, or a failed task."""
+    """Convert an API error to an unreachable host (`wait_for_connection` and `reboot` retry) or a task failure."""
     if error.field == "timeout_seconds":
         return AnsibleError(f"blixard: {error.message} (ansible_blixard_command_timeout)")
     if error.field in ("name", "agent") or error.code in (*AWAY, "unauthenticated", "permission_denied"):

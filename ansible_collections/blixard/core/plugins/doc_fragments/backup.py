@@ -6,7 +6,7 @@ from __future__ import annotations
 
 
 class ModuleDocFragment:
-    """Options that the modules for backups have in common."""
+    """Options shared by the backup modules."""
 
     DOCUMENTATION = r"""
 options:

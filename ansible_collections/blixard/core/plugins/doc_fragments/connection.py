@@ -6,7 +6,7 @@ from __future__ import annotations
 
 
 class ModuleDocFragment:
-    """Options of everything that calls the API."""
+    """Options shared by all plugins that call the API."""
 
     DOCUMENTATION = r"""
 options:

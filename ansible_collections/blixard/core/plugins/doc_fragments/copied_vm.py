@@ -6,7 +6,7 @@ from __future__ import annotations
 
 
 class ModuleDocFragment:
-    """Options of the modules that make a VM as a copy of a machine."""
+    """Options of the modules that create a VM from an archive or an existing domain."""
 
     DOCUMENTATION = r"""
 options:

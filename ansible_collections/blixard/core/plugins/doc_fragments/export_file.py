@@ -6,7 +6,7 @@ from __future__ import annotations
 
 
 class ModuleDocFragment:
-    """Options of the modules that write something of the cluster to a file."""
+    """Options of the modules that export cluster data to a file."""
 
     DOCUMENTATION = r"""
 options:

@@ -8,7 +8,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils import _rolling
 
 
 class FilterModule:
-    """What the role rolling_migration decides and says; each is documented beside this file."""
+    """Filters for the rolling_migration role. Each is documented in a YAML file in this directory."""
 
     def filters(self):
         return {

@@ -221,7 +221,7 @@ FILE_CACHES = ("jsonfile", "yaml", "pickle")
 
 
 class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
-    """One call for all VMs and two for all nodes, or none where the cache knows them."""
+    """Lists VMs with one API call and nodes with two, unless the inventory is cached."""
 
     NAME = "blixard.core.blixard"
 
@@ -244,7 +244,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         self._add_vms(self._filtered(seen["vms"]), group)
 
     def set_options(self, task_keys: Any = None, var_options: Any = None, direct: Any = None) -> None:
-        """Templates are filled in first: Ansible would refuse one as a number, or split it at its commas."""
+        """Render templates first. Otherwise Ansible would reject a template as a number, or split it at commas."""
         self.templar.available_variables = var_options or {}
         self._written = written = templated(direct or {}, self.templar.template)
         super().set_options(task_keys, var_options, written)
@@ -264,13 +264,13 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             if "nodes" in include:
                 seen["nodes"] = _nodes.info(client, {"name": None, "wait": False, "wait_timeout": 0})["nodes"]
         finally:
-            client.close()  # or every worker would inherit the connection
+            client.close()  # otherwise every forked worker would inherit the connection
         return seen
 
     def _cached(self, params: dict[str, Any], *, refresh: bool) -> dict[str, Any]:
         fresh_seconds = self.get_option("cache_timeout")
         if fresh_seconds:
-            # The cache plugin has to keep an entry for as long as it may stand in for the cluster.
+            # The cache plugin must keep an entry for as long as it may be used as a stale fallback.
             self.set_option("cache_timeout", fresh_seconds + max(0, self.get_option("cache_stale_timeout")))
             self.load_cache_plugin()
         key = self._key(params)
@@ -291,7 +291,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         return seen
 
     def _key(self, params: dict[str, Any]) -> str:
-        """Through templates and the environment, one file can stand for several clusters or tenants."""
+        """Return the cache key. With templates and the environment, one file can serve several clusters or tenants."""
         asked = [params["endpoint"], params["token"], *map(self.get_option, ("include", *API_FILTERS))]
         digest = hashlib.sha256(json.dumps(asked, default=str).encode()).hexdigest()
         return f"{self.get_cache_key(self._source)}_{digest[:16]}"
@@ -310,7 +310,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         self._describe(name, variables, "node_")
 
     def _filtered(self, vms: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """The VMs that meet all conditions of the option `filters`."""
+        """Return the VMs that meet all conditions of the `filters` option."""
         for condition in self.get_option("filters"):
             results = [(vm, self._evaluate("filters", condition, vm)) for vm in vms]
             if any(not isinstance(result, (bool, type(None))) for vm, result in results):
@@ -325,7 +325,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         return vms
 
     def _evaluate(self, option: str, expression: str, vm: dict[str, Any]) -> Any:
-        """The value of an expression for a VM, or None if it is undefined."""
+        """Evaluate an expression for a VM. Return None if the result is undefined."""
         try:
             return self._compose(expression, _no_templates({"blixard": vm}))
         except AnsibleUndefinedVariable:
@@ -341,7 +341,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         return next((plain(str(result)) for result in results if result not in (None, "")), "")
 
     def _add_vms(self, vms: list[dict[str, Any]], group: str | None) -> None:
-        """Adds each VM whose host name means nothing else to Ansible.
+        """Add each VM whose host name does not collide with another name in Ansible.
 
         Otherwise a user who can name a VM could receive the tasks of other hosts, or set the variables of a group.
         """
@@ -390,13 +390,14 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         when = self.get_option("guest_connection")
         if when == "always" or (when == "without_address" and "ansible_host" not in variables):
             variables["ansible_connection"] = "blixard.core.guest"
-            # Not those from the environment: AWX gives each job a CA file of its own.
+            # Pass on only options from the inventory file, not from the environment: AWX gives each job its own CA
+            # file.
             for option in self._written.keys() & {"endpoint", "ca_file"}:
                 variables[f"ansible_blixard_{option}"] = self.get_option(option)
         self._describe(name, variables, "")
 
     def _describe(self, name: str, variables: dict[str, Any], prefix: str) -> None:
-        """Gives a host its variables, and what the options that begin with `prefix` make of them."""
+        """Set a host's variables, then apply the `compose`, `groups` and `keyed_groups` options with `prefix`."""
         variables = _no_templates(variables)
         for variable, value in variables.items():
             self.inventory.set_variable(name, variable, value)
@@ -407,13 +408,13 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
 
 
 def _precedence(named: tuple[str, dict[str, Any]]) -> tuple[bool, int]:
-    """Among VMs with one host name, the VM of that name ranks highest, then the oldest."""
+    """Rank VMs that share a host name: the VM with that name ranks highest, then the oldest."""
     name, vm = named
     return name == vm["spec"]["name"], -vm.get("created_at_ms", 0)
 
 
 def _no_templates(variables: dict[str, Any]) -> dict[str, Any]:
-    """Whoever may describe a VM must not run templates on the controller."""
+    """Mark variables as unsafe, so that a user who can edit a VM cannot run templates on the controller."""
     if hasattr(template, "trust_as_template"):  # since ansible-core 2.19 only marked text is a template
         return variables
     from ansible.utils.unsafe_proxy import wrap_var

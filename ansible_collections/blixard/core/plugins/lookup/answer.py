@@ -68,7 +68,7 @@ class LookupModule(LookupBase):
         return "" if value is None else value
 
     def _last_definition(self, name: str) -> yaml.Node | None:
-        """The YAML node of the extra variable that takes effect, or None if YAML does not define it."""
+        """Return the YAML node of the effective extra variable, or None if it is not defined in YAML."""
         for argument in reversed(context.CLIARGS.get("extra_vars", ())):
             if not argument.startswith(("@", "{")):
                 continue  # NAME=VALUE always gives a string
@@ -95,7 +95,7 @@ class LookupModule(LookupBase):
 
 
 def _find(node: yaml.Node | None, name: str) -> yaml.Node | None:
-    """The value of a key in a mapping, including keys that it merges with ``<<``."""
+    """Return the value of a key in a mapping, including keys merged with ``<<``."""
     if not isinstance(node, yaml.MappingNode):
         return None
     yaml.constructor.SafeConstructor().flatten_mapping(node)

@@ -116,7 +116,7 @@ TERMS = "vms, nodes, images, volumes, cluster, vm/NAME, node/NAME, image/NAME:VE
 
 
 class LookupModule(LookupBase):
-    """Terms name things as the audit log does, so the `resource` of an event can be looked up."""
+    """Looks up resources by the names that the audit log uses, so an event's `resource` is a valid term."""
 
     def run(self, terms: list[str], variables: dict[str, Any] | None = None, **kwargs: Any) -> list[dict[str, Any]]:
         self.set_options(var_options=variables, direct=dict(kwargs, _terms=terms))

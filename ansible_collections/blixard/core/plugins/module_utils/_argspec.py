@@ -21,14 +21,14 @@ CONNECTION_ENV = {
 
 
 def _from_environment(variable):
-    """An empty variable is an unset one, as for the command ``blixard``."""
+    """Return an environment variable. An empty value counts as unset, as in the ``blixard`` command."""
     if os.environ.get(variable):
         return os.environ[variable]
     raise AnsibleFallbackNotFound
 
 
 def _variable(option):
-    """The fallback of a connection option."""
+    """Return the environment fallback of a connection option."""
     return (_from_environment, [CONNECTION_ENV[option]])
 
 
@@ -305,7 +305,7 @@ OPERATION_WAIT = {
 }
 
 _NOT_PER_VM = ("name", "new_name", "new_tenant", "wait", "wait_timeout", *_with_connection())
-# Without their defaults, which would hide whether an item has set the option.
+# Drop the defaults, which would hide whether an item sets the option.
 _PER_VM = {
     name: {key: value for key, value in option.items() if key != "default"}
     for name, option in VM["argument_spec"].items()

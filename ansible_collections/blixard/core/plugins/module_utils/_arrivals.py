@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Makes VMs of archives and of libvirt domains that somebody else defined."""
+"""Creates VMs from archives, and from libvirt domains defined outside Blixard."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from ansible_collections.blixard.core.plugins.module_utils._text import counted,
 from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
 
 SILENCE_SECONDS = 300.0
-"""The node syncs and examines the disk without a word."""
+"""Idle timeout. The node sends nothing while it syncs and inspects the disk."""
 
 
 def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
-    """Make a VM of the archive at `path`, unless one has the name."""
+    """Create a VM from the archive at `path`, unless a VM with that name exists."""
     request = dict(_sizes(params), name=params["name"], **_beginning(params))
-    if params["root_disk"]:  # older nodes lack it
+    if params["root_disk"]:  # older nodes lack this field
         request["root_disk"] = params["root_disk"]
 
     def make() -> dict:
@@ -33,7 +33,7 @@ def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def adopt(client: Client, params: dict, check_mode: bool) -> dict:
-    """Make a VM of a domain, unless one has the name; or discard what is left of a VM."""
+    """Create a VM from a domain unless the name is taken, or discard a leftover domain."""
     if params["state"] == "discarded":
         return _discard(client, params["domain"], check_mode)
     sizes = _sizes(params)
@@ -45,14 +45,14 @@ def adopt(client: Client, params: dict, check_mode: bool) -> dict:
         domain = _domain(client, params["domain"])
         if domain is None:
             raise ApiError("not_found", f"this node has no domain {params['domain']}", field="domain")
-        # A task before this one may shut the domain down.
+        # Only warn, because an earlier task may shut the domain down.
         return {"warnings": [f"domain {domain['name']}: {domain['problem']}"] if domain["problem"] else []}
 
     return _once(client, params, check_mode, {"domain": params["domain"]}, make)
 
 
 def domains(client: Client, params: dict) -> dict:
-    """The node's domains that are no VMs of the cluster."""
+    """List the node's domains that are not VMs of the cluster."""
     found = client.call("VmService/ListForeignDomains", {})["domains"]
     found = [domain for domain in found if params["name"] in (None, domain["name"])]
     return {"changed": False, "domains": found, "msg": counted(len(found), "domain")}
@@ -79,7 +79,7 @@ def _sizes(params: dict) -> dict:
 
 def _beginning(params: dict) -> dict:
     fields = {"power": "running" if params["start"] else "stopped", "tenant": params["tenant"] or ""}
-    return dict(fields, networks=params["networks"]) if params["networks"] else fields  # older nodes lack it
+    return dict(fields, networks=params["networks"]) if params["networks"] else fields  # older nodes lack this field
 
 
 def _once(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:

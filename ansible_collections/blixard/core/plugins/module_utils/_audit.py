@@ -15,11 +15,14 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds
 
 SILENCE_SECONDS = 300.0
-"""A node may read its whole log before the first record matches."""
+"""Idle timeout. A node may read its entire log before the first record matches."""
 
 
 def info(client: Client, params: dict) -> dict:
-    """The newest records that match all the filters. :raises ApiError: where a verified chain is broken."""
+    """Return the newest records that match all filters.
+
+    :raises ApiError: if verification finds a broken chain.
+    """
     if params["limit"] < 1:
         raise ApiError("invalid_argument", "must be 1 or more", field="limit")
     request = {option: params[option] or "" for option in ("vm", "tenant", "method", "result")}
@@ -35,7 +38,7 @@ def info(client: Client, params: dict) -> dict:
             if item["event"]["chain"]:
                 matched += 1
                 events.append(item["event"])
-            else:  # stands for a node that did not answer
+            else:  # a placeholder for an unreachable node
                 unread.append(item["event"]["resource"].partition("/")[2])
         return {"changed": False, "events": list(events), "matched": matched, "unread_nodes": unread}
 
@@ -47,8 +50,8 @@ def info(client: Client, params: dict) -> dict:
     result["warnings"] = [f"no answer from {node}: calls that it denied are missing" for node in result["unread_nodes"]]
     if params["verify"]:
         result["chains"] = client.call("AuditService/VerifyAudit", {}, max(client.timeout, SILENCE_SECONDS))["chains"]
-        for one in result["chains"]:
-            if one["problem"]:
-                message = f"the audit log is broken: {one['name']}: {one['problem']}"
+        for chain in result["chains"]:
+            if chain["problem"]:
+                message = f"the audit log is broken: {chain['name']}: {chain['problem']}"
                 raise ApiError("failed_precondition", message).after(result)
     return result

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Backups of VMs: taken, deleted, verified, restored and listed; and their stores."""
+"""Takes, deletes, verifies, restores and lists VM backups, and initializes backup stores."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from ansible_collections.blixard.core.plugins.module_utils._text import binary_s
 from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
 
 SILENCE_SECONDS = 3600.0
-"""A node waits for a VM's turn, and searches a store for what is not needed, without a word."""
+"""Idle timeout. A node sends nothing while a backup is queued, or while it scans a store for unused data."""
 NODES_AT_ONCE = 8
 CLOCKS_DIFFER_MS = 300_000
-"""A backup that is dated further ahead has no known age."""
+"""Tolerated clock skew. A backup dated further in the future has an unknown age."""
 
 _OF_STATE = {
     "present": ("name", "labels", "all", "max_age", "full"),
@@ -33,11 +33,14 @@ _OF_STATE = {
     "disk_restored": ("name", "backup", "node", "new_volume", "disk", "tenant"),
     "initialized": ("node",),
 }
-"""The options that count. Another one is refused: to pass it over might hit more backups than were meant."""
+"""The options valid for each state. Others are rejected: ignoring them could affect more backups than intended."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: as the API does."""
+    """Apply the requested state and return the task result.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     state = params["state"]
     for option in sorted(set().union(*_OF_STATE.values()) - set(_OF_STATE[state])):
         if params[option]:
@@ -60,7 +63,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def _an_earlier_task_may_fix(client: Client, params: dict, error: ApiError) -> bool:
-    """Whether the error is about a VM, a backup or a store that a first run of the playbook would create."""
+    """Return whether the error concerns a VM, backup or store that a real run of the playbook may create."""
     if params["state"] in ("absent", "initialized"):
         return False
     if error.field == "name":  # failed_precondition: only an earlier VM with this name has backups
@@ -72,7 +75,7 @@ def _an_earlier_task_may_fix(client: Client, params: dict, error: ApiError) -> b
 
 
 def _assumed(params: dict, missing: str) -> dict:
-    """The result in check mode of a task whose VM, backup or store does not exist yet."""
+    """Return the check mode result of a task whose VM, backup or store does not exist yet."""
     selected = params["name"] or ",".join(f"{key}={value}" for key, value in (params["labels"] or {}).items()) or "all"
     result = {"warnings": [f"{missing}. Check mode takes it that a task before this one brings that"]}
     if params["state"] == "verified":
@@ -89,33 +92,33 @@ def _assumed(params: dict, missing: str) -> dict:
 
 
 def info(client: Client, params: dict) -> dict:
-    """The lists that `include` names."""
+    """Return the lists selected by `include`."""
     result: dict = {"changed": False}
     if "backups" in params["include"]:
         request = dict(_place(params), name=params["name"] or "", tenant=params["tenant"] or "")
         reply = client.call("VmService/ListVmBackups", request)
         result.update(backups=reply["backups"], default_backup=_default_backup(reply), warnings=reply["warnings"])
     if "stores" in params["include"]:
-        result["stores"] = [one for one in _stores(client, params) if params["store"] in (None, one["name"])]
+        result["stores"] = [store for store in _stores(client, params) if params["store"] in (None, store["name"])]
     if "schedules" in params["include"]:
         reply = client.call("BackupScheduleService/ListBackupSchedules", {"tenant": params["tenant"] or ""})
         result["schedules"] = [
-            one
-            for one in reply["schedules"]
-            if params["store"] in (None, one["spec"]["store"])
-            and (not params["name"] or any(vm["name"] == params["name"] for vm in one["vms"]))
+            schedule
+            for schedule in reply["schedules"]
+            if params["store"] in (None, schedule["spec"]["store"])
+            and (not params["name"] or any(vm["name"] == params["name"] for vm in schedule["vms"]))
         ]
     return dict(result, msg=", ".join(counted(len(result[kind]), kind[:-1]) for kind in params["include"]))
 
 
 def _default_backup(listing: dict) -> str:
-    """The ID that a restore in place takes. Blixard 0.10.0 does not say, and takes the newest."""
+    """Return the backup ID that an in-place restore uses. Blixard 0.10.0 does not report it, and uses the newest."""
     return listing.get("default_backup", listing["backups"][-1]["id"] if listing["backups"] else "")
 
 
 def lines(backups: Iterable[dict]) -> str:
-    """Backups as a diff shows them."""
-    return "".join(f"{one['name']}: {one['id']}\n" for one in backups)
+    """Format backups for a diff, one per line."""
+    return "".join(f"{backup['name']}: {backup['id']}\n" for backup in backups)
 
 
 def _take(client: Client, params: dict, check_mode: bool) -> dict:
@@ -123,29 +126,29 @@ def _take(client: Client, params: dict, check_mode: bool) -> dict:
     if check_mode and not vms:
         return _assumed(params, "no VM matches")
     outcomes = _node_by_node(client, params, vms, check_mode)
-    failed = {name: one for name, one in outcomes.items() if isinstance(one, ApiError)}
-    done = {name: one for name, one in outcomes.items() if name not in failed}
-    taken = [name for name, one in done.items() if one["new"]]
-    before = [one["backup"] for one in done.values() if not one["new"]]
-    after = [one["backup"] or {"name": name, "id": "a new one"} for name, one in done.items()]
+    failed = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, ApiError)}
+    done = {name: outcome for name, outcome in outcomes.items() if name not in failed}
+    taken = [name for name, outcome in done.items() if outcome["new"]]
+    before = [outcome["backup"] for outcome in done.values() if not outcome["new"]]
+    after = [outcome["backup"] or {"name": name, "id": "a new one"} for name, outcome in done.items()]
     msg = f"{counted(len(taken), 'backup')} {'would be taken' if check_mode else 'taken'}"
     result = {
         "changed": bool(taken),
-        "backups": [one["backup"] for one in done.values() if one["backup"]],
+        "backups": [outcome["backup"] for outcome in done.values() if outcome["backup"]],
         "taken": taken,
         "failures": {name: error.for_task() for name, error in failed.items()},
         "diff": diff("backups", lines(before), lines(after)),
         "msg": msg + (f", {len(before)} new enough" if before else ""),
-        "warnings": [f"{name}: {text}" for name, one in done.items() for text in one["warnings"]],
+        "warnings": [f"{name}: {text}" for name, outcome in done.items() for text in outcome["warnings"]],
     }
     if not vms:
         result["warnings"].append("no VM matches, so nothing is backed up")
     if check_mode and failed and all(_an_earlier_task_may_fix(client, params, error) for error in failed.values()):
         return _assumed(params, next(iter(failed.values())).for_task())
     if len(vms) > 1 and failed:
-        said = "; ".join(f"{name}: {text}" for name, text in result["failures"].items())
+        reasons = "; ".join(f"{name}: {text}" for name, text in result["failures"].items())
         code = next(iter(failed.values())).code
-        raise ApiError(code, f"{len(failed)} of {len(vms)} VMs have no backup. {said}").after(result)
+        raise ApiError(code, f"{len(failed)} of {len(vms)} VMs have no backup. {reasons}").after(result)
     for error in failed.values():
         raise error.after(result)
     return result
@@ -161,10 +164,13 @@ def _chosen(client: Client, params: dict) -> list:
 
 
 def _node_by_node(client: Client, params: dict, vms: list, check_mode: bool) -> dict:
-    """What became of each VM, by name. A node takes one backup at a time; one that fails stops no other."""
+    """Back up the VMs and return each result or error by VM name.
+
+    Each node takes one backup at a time. A failure does not stop the other backups.
+    """
     fresh = None
     if params["max_age"] is not None:
-        now_ms = client.call("ClusterService/HealthCheck", {})["now_ms"]  # backups are dated by the cluster
+        now_ms = client.call("ClusterService/HealthCheck", {})["now_ms"]  # backup times use the cluster's clock
         fresh = range(now_ms - seconds("max_age", params["max_age"]) * 1000, now_ms + CLOCKS_DIFFER_MS)
     outcomes = dict.fromkeys(vm["spec"]["name"] for vm in vms)
 
@@ -183,7 +189,7 @@ def _node_by_node(client: Client, params: dict, vms: list, check_mode: bool) -> 
 
 def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check_mode: bool) -> dict:
     request = {"name": vm["spec"]["name"], "store": params["store"] or ""}
-    if fresh is not None or check_mode:  # check mode learns so whether the store is there
+    if fresh is not None or check_mode:  # in check mode, this verifies that the store exists
         listing = client.call("VmService/ListVmBackups", request)
         # The list also has the backups of earlier VMs with this name, and those taken by other clusters.
         good = [
@@ -205,9 +211,9 @@ def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check
 def _delete(client: Client, params: dict, check_mode: bool) -> dict:
     request = dict(_place(params), name=params["name"] or "")
     listed = client.call("VmService/ListVmBackups", request)["backups"]
-    found = [one for one in listed if one["id"] in params["backup"]]
-    gone, freed, warnings = [one["id"] for one in found], 0, []
-    if params["backup"] and not check_mode:  # also one that is too damaged to be listed
+    found = [backup for backup in listed if backup["id"] in params["backup"]]
+    gone, freed, warnings = [backup["id"] for backup in found], 0, []
+    if params["backup"] and not check_mode:  # also deletes backups that are too damaged to be listed
         request["backups"] = params["backup"]
         reply = client.call("VmService/DeleteVmBackups", request, SILENCE_SECONDS)
         gone, freed, warnings = reply["deleted"], reply["freed_bytes"], reply["warnings"]
@@ -222,22 +228,22 @@ def _delete(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def _verify(client: Client, params: dict, check_mode: bool) -> dict:
-    """It changes nothing, so check mode does the same."""
+    """Verify backups. Verification is read-only, so it also runs in check mode."""
     if not (params["name"] or params["backup"] or params["all"]):
         raise ApiError("invalid_argument", "missing: which backups, by name, backup or all", field="name")
     request = dict(_place(params), name=params["name"] or "", backups=params["backup"] or [])
     verdicts = client.stream(
-        "VmService/VerifyVmBackups", request, lambda items: [one for one in items if one["backup"]], SILENCE_SECONDS
+        "VmService/VerifyVmBackups", request, lambda items: [item for item in items if item["backup"]], SILENCE_SECONDS
     )
-    failures = {one["backup"]["id"]: one["problem"] for one in verdicts if one["problem"]}
-    result = {"changed": False, "backups": [one["backup"] for one in verdicts], "failures": failures}
+    failures = {verdict["backup"]["id"]: verdict["problem"] for verdict in verdicts if verdict["problem"]}
+    result = {"changed": False, "backups": [verdict["backup"] for verdict in verdicts], "failures": failures}
     if not verdicts and check_mode:
         return _assumed(params, "there is no backup to verify")
     if not verdicts:
         raise ApiError("not_found", "there is no backup to verify").after(result)
     if failures:
-        said = "; ".join(f"{key}: {problem}" for key, problem in failures.items())
-        raise ApiError("failed_precondition", f"{len(failures)} of {len(verdicts)} not whole. {said}").after(result)
+        reasons = "; ".join(f"{key}: {problem}" for key, problem in failures.items())
+        raise ApiError("failed_precondition", f"{len(failures)} of {len(verdicts)} not whole. {reasons}").after(result)
     return dict(result, msg=f"{counted(len(verdicts), 'backup')} whole")
 
 
@@ -320,9 +326,9 @@ def _one_backup(params: dict) -> str:
 def _init(client: Client, params: dict, check_mode: bool) -> dict:
     if check_mode:
         stores = _stores(client, params)
-        found = [one for one in stores if params["store"] in (None, one["name"])]
+        found = [candidate for candidate in stores if params["store"] in (None, candidate["name"])]
         if len(found) != 1:
-            names = ", ".join(one["name"] for one in stores) or "none"
+            names = ", ".join(candidate["name"] for candidate in stores) or "none"
             raise ApiError("not_found", f"name one of the node's backup.stores: {names}", field="store")
         store, changed = found[0], not found[0]["id"]
     else:

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Schedules of backups: set, deleted, and their retention applied."""
+"""Sets and deletes backup schedules, and applies their retention rules."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ FIELDS = {
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: as the API does."""
+    """Apply the requested state and return the task result.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     name = params["name"]
     if params["state"] == "pruned":
         return _prune(client, params, check_mode)
@@ -71,7 +74,7 @@ def _given(params: dict) -> dict:
 
 
 def _time(text: str) -> str:
-    """YAML reads 14:30 as the number 870, and 0230 as 152: what was written cannot be known."""
+    """Reject a time that YAML parsed as a number. 14:30 becomes 870 and 0230 becomes 152, so the original is lost."""
     if text.isdecimal() and int(text) > 23:
         message = f'{text} is a number, which is what YAML makes of a time without quotes: write it like "14:30"'
         raise ApiError("invalid_argument", message, field="at")
@@ -94,9 +97,9 @@ def _prune(client: Client, params: dict, check_mode: bool) -> dict:
         if not check_mode:
             raise
         return dict(error.foreseen(f"backups of schedule {params['name']}"), kept=[], removed=[])
-    kept = [one["backup"] for one in reply["backups"] if one["kept_by"]]
-    removed = [one["backup"] for one in reply["backups"] if not one["kept_by"]]
-    before = lines(one["backup"] for one in reply["backups"])
+    kept = [entry["backup"] for entry in reply["backups"] if entry["kept_by"]]
+    removed = [entry["backup"] for entry in reply["backups"] if not entry["kept_by"]]
+    before = lines(entry["backup"] for entry in reply["backups"])
     return {
         "changed": bool(removed),
         "kept": kept,

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Task results for changes that the collection compares itself, where the API has no dry run."""
+"""Builds task results for changes that the collection compares itself because the API has no dry run."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from typing import Mapping
 
 
 def diff(subject: str, before: Mapping | str | None, after: Mapping | str | None) -> dict:
-    """A diff as Ansible shows it. None stands for something that does not exist."""
+    """Return an Ansible diff. None means that the object does not exist."""
     return {"before": _text(before), "after": _text(after), "before_header": subject, "after_header": subject}
 
 
 def change(subject: str, before: Mapping | str | None, after: Mapping | str | None, check_mode: bool) -> dict:
-    """``changed``, ``diff`` and ``msg`` of a task that takes `subject` from `before` to `after`."""
+    """Return ``changed``, ``diff`` and ``msg`` for a task that changes `subject` from `before` to `after`."""
     if before == after:
         done = "is already absent" if after is None else "is already as wanted"
     else:

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Checksums as vendors publish them, read as the daemon reads them (blixard.model.checksums)."""
+"""Parses checksums in the formats that vendors publish, as blixard.model.checksums does in the daemon."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ _LINES = (
 
 
 def is_url(text):
-    """Whether a checksum is given as the address of a list."""
+    """Return whether the checksum is given as the URL of a checksum list."""
     return re.match(r"(?i)(sha\d+:)?https?://", text or "") is not None
 
 
 def resolved(params):
-    """The options with `sha256` as its digits, and `checksum` as those of a SHA-512 or an address.
+    """Return the options with `sha256` as a hex digest, and `checksum` as a SHA-512 hex digest or a URL.
 
-    :raises ApiError: where one cannot be read.
+    :raises ApiError: if the checksum cannot be read or parsed.
     """
     option = "checksum" if params["checksum"] else "sha256"
     text = params[option]
@@ -52,7 +52,7 @@ def resolved(params):
 
 
 def parse(text, file_name, field):
-    """The SHA-256 or SHA-512 that a text gives for a file: its one, or the one beside its name."""
+    """Return the SHA-256 or SHA-512 digest in `text`: the only entry, or the entry for `file_name`."""
     entries = [entry for entry in map(_entry, text.lstrip("\ufeff").splitlines()) if entry]
     if not entries:
         raise _invalid(
@@ -66,10 +66,10 @@ def parse(text, file_name, field):
     if not entries:
         message = "the list has checksums of {0} files, and none is {1!r}: give its line alone"
         raise _invalid(field, message.format(len(names), file_name))
-    for dummy, said, digits in entries:
-        if len(digits) not in _BY_LENGTH or said not in ("", _BY_LENGTH[len(digits)]):
+    for dummy, algorithm, digits in entries:
+        if len(digits) not in _BY_LENGTH or algorithm not in ("", _BY_LENGTH[len(digits)]):
             message = "{0} hexadecimal digits are no {1}: SHA-256 has 64, SHA-512 has 128"
-            raise _invalid(field, message.format(len(digits), said or "checksum"))
+            raise _invalid(field, message.format(len(digits), algorithm or "checksum"))
     for length in (64, 128):
         found = {entry[2] for entry in entries if len(entry[2]) == length}
         if len(found) > 1:

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Calls of the Blixard API: one logical call, however many attempts it takes."""
+"""Blixard API client with retries and failover between endpoints."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ FIRST_PAUSE_SECONDS = 0.1
 LONGEST_PAUSE_SECONDS = 5.0
 CONNECT_SECONDS = 5.0
 TRANSFER_SECONDS = 86400.0
-"""Streams and uploads are bounded by their silence; this only keeps retries from being endless."""
+"""Streams and uploads are bounded by an idle timeout. This limit only prevents endless retries."""
 LINES_BYTES = 65536
 UPLOAD_SILENCE_SECONDS = 300.0
-"""An upload's reply comes after the node has written the image durably."""
+"""Idle timeout. The reply to an upload comes after the node has written the image durably."""
 
 
 def new_request_id():
-    """A UUID version 7 (RFC 9562, 5.7): 48 bits of Unix milliseconds, then random bits."""
+    """Return a version 7 UUID (RFC 9562, 5.7): 48 bits of Unix milliseconds, then random bits."""
     value = (int(time.time() * 1000) & ((1 << 48) - 1)) << 80
     value |= int.from_bytes(os.urandom(10), "big")
     value = value & ~(0xF << 76) | 0x7 << 76
@@ -52,17 +52,17 @@ def new_request_id():
 
 
 class Client:
-    """Talks to the first endpoint that answers, over one kept connection each.
+    """Calls the first endpoint that responds, and keeps one persistent connection per endpoint.
 
-    Every attempt of a call carries the same request id, so the daemon executes a repeated
-    write once and a lost reply is safe to ask for again, here or at another endpoint.
+    All attempts of a call carry the same request ID, which makes writes idempotent. After a lost reply, the call can be
+    retried safely at any endpoint.
 
     :param endpoints: addresses (see _address), in order of preference.
-    :param token: API token, sent to HTTPS endpoints alone.
-    :param caller: what the caller calls itself in the audit log.
-    :param timeout: seconds for one call, all attempts together.
-    :param retries: further rounds over the endpoints after the first.
-    :raises ApiError: from the constructor, invalid_argument with the option as its field.
+    :param token: API token, sent only to HTTPS endpoints.
+    :param caller: the caller's self-declared name for the audit log.
+    :param timeout: seconds for one call, including all attempts.
+    :param retries: additional rounds over the endpoints after the first.
+    :raises ApiError: invalid_argument from the constructor, with the option as its field.
     """
 
     def __init__(self, endpoints, token=None, ca_file=None, timeout=30.0, retries=5, caller=None):
@@ -81,7 +81,7 @@ class Client:
         self._reached = set()
 
     def call(self, method, request, timeout=None):
-        """The reply of a unary method. `method` is ``Service/Method``; `timeout` in seconds."""
+        """Call a unary method and return the reply. `method` is ``Service/Method``; `timeout` is in seconds."""
         body = json.dumps(request).encode("utf-8")
 
         def attempt(connection, headers, endpoint):
@@ -91,14 +91,14 @@ class Client:
         return self._run(attempt, self.timeout if timeout is None else timeout)
 
     def final(self, method, request, silence=None):
-        """The last item of a server stream; `silence` bounds the seconds between two items."""
+        """Return the last item of a server stream. `silence` is the idle timeout in seconds."""
         return self.stream(method, request, _last, silence)
 
     def stream(self, method, request, consume, silence=None, once=False):
-        """What `consume` returns for the items of a server stream; it is called for each attempt.
+        """Pass the items of a server stream to `consume` and return its result. Each attempt calls `consume` again.
 
-        :param silence: the most seconds between two items.
-        :param once: never repeat a request that may have been carried out.
+        :param silence: maximum seconds between two items.
+        :param once: never retry a request that may have been executed.
         """
         body = json.dumps(request).encode("utf-8")
 
@@ -117,10 +117,10 @@ class Client:
         return self._run(_unrepeated(attempt) if once else attempt, TRANSFER_SECONDS)
 
     def upload(self, method, request, path, size, offset=0, silence=UPLOAD_SILENCE_SECONDS):
-        """Sends the file `path` of `size` bytes, from `offset` on, after `request`; returns the reply.
+        """Send `request` and the file `path` of `size` bytes, starting at `offset`. Return the reply.
 
-        :param silence: how many seconds the node may say nothing.
-        :raises ApiError: as `call`, or for field ``path`` when the file changed meanwhile.
+        :param silence: idle timeout in seconds.
+        :raises ApiError: as `call` does, or with field ``path`` if the file changed during the upload.
         """
         target = "{0}?request={1}".format(method, quote(json.dumps(request), safe=""))
 
@@ -138,13 +138,13 @@ class Client:
         return self._run(attempt, TRANSFER_SECONDS)
 
     def for_thread(self):
-        """A client with the same settings and its own connections; threads cannot share one."""
+        """Return a client with the same settings and its own connections. Threads cannot share a client."""
         other = copy.copy(self)
         other._connections = {}
         return other
 
     def close(self):
-        """Closes the kept connections; the client may be used again."""
+        """Close the persistent connections. The client can be used again."""
         while self._connections:
             self._connections.popitem()[1].close()
 
@@ -164,7 +164,7 @@ class Client:
             pause = _pause(round_number, failure.retry_after)
             last = round_number >= self._retries
             if failure.code == "resource_exhausted":
-                # Other workers with this token may be first, any number of times.
+                # Other workers with this token can win the rate limit any number of times.
                 pause = max(pause, _pause(round_number, None))
                 last = not self._retries
             if last or not failure.transient or time.monotonic() + pause >= deadline:
@@ -172,7 +172,7 @@ class Client:
             time.sleep(pause)
 
     def _in_order(self):
-        """Endpoints that have answered first: a dead one costs its connect time once."""
+        """Return the endpoints, responsive ones first, so that a dead endpoint costs its connect time only once."""
         return sorted(self.endpoints, key=lambda endpoint: endpoint.text not in self._answered)
 
     def _attempt(self, attempt, endpoint, request_id, deadline, timeout):
@@ -189,7 +189,7 @@ class Client:
         try:
             result = attempt(connection, self._headers(endpoint, request_id, left), endpoint.text)
         except ApiError as error:
-            if not error.endpoint:  # not the server's word: what is on the wire is unknown
+            if not error.endpoint:  # a local error, so the connection's state is unknown
                 self._drop(endpoint)
             elif error.code == "unauthenticated" and not self._token:
                 error.message += "; give token or BLIXARD_TOKEN"
@@ -203,7 +203,7 @@ class Client:
                 # The server had closed the idle connection: not a failure of this call.
                 return self._attempt(attempt, endpoint, request_id, deadline, timeout)
             raise lost(error, endpoint.text) from error
-        except BaseException:  # an interrupted exchange leaves a reply behind that nobody reads
+        except BaseException:  # an interrupted exchange leaves an unread reply on the connection
             self._drop(endpoint)
             raise
         self._answered.add(endpoint.text)
@@ -218,7 +218,7 @@ class Client:
             connection.close()
             failure = endpoint.explain(error)
             if isinstance(error, FileNotFoundError) and endpoint.text in self._reached:
-                failure.transient = True  # a restarting daemon makes its socket anew
+                failure.transient = True  # a restarting daemon recreates its socket
             raise failure from error
         self._connections[endpoint.text] = connection
         return connection
@@ -252,7 +252,7 @@ def _last(items):
 
 
 def _unrepeated(attempt):
-    """`attempt`, with failures that are final unless the daemon was too busy to begin."""
+    """Wrap `attempt` so that it is retried only if the daemon was too busy to start the request."""
 
     def single(connection, headers, endpoint):
         try:
@@ -271,7 +271,7 @@ def _unrepeated(attempt):
 
 def _checked_token(token):
     token = (token or "").strip()
-    # http.client quotes a header that it refuses, and thereby the secret.
+    # http.client would quote the invalid header, including the secret, in its exception.
     if any(not 0x21 <= ord(char) <= 0x7E for char in token):
         message = "contains a blank, a control or a non-ASCII character"
         raise ApiError("invalid_argument", message, field="token")
@@ -306,7 +306,7 @@ def _reply(response, endpoint):
 
 
 def _items(response, endpoint):
-    """The objects of an NDJSON body; an ``error`` line becomes its ApiError."""
+    """Yield the objects of an NDJSON body. Raise ApiError for an ``error`` line."""
     for line in _lines(response):
         try:
             item = json.loads(line.decode("utf-8"))
@@ -319,7 +319,7 @@ def _items(response, endpoint):
 
 
 def _lines(response):
-    # Not readline: on a body that was cut off it ends as on a whole one; read1 raises.
+    # readline treats a truncated body like a complete body, whereas read1 raises.
     rest = b""
     while True:
         data = response.read1(LINES_BYTES)
@@ -335,12 +335,12 @@ def _pause(round_number, retry_after):
     if retry_after is not None:
         return max(0.0, float(retry_after))
     pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**round_number)
-    # Jitter, so that the workers of one play do not come back in step.
+    # Add jitter so that the workers of a play do not all retry at once.
     return pause * random.uniform(0.5, 1.0)
 
 
 def _summary(errors):
-    """One error for a round in which every endpoint failed."""
+    """Combine the errors of a round in which every endpoint failed."""
     if len(errors) == 1:
         return errors[0]
     waits = [error.retry_after for error in errors if error.retry_after is not None]
@@ -358,9 +358,10 @@ _clients = {}
 
 
 def client_for(params):
-    """This process's client for a task's connection options, with its open connections.
+    """Return this process's cached client for a task's connection options.
 
-    Loop items of a task run in one process; a forked child must not share its parent's socket.
+    The loop items of a task run in one process and reuse the connections. A forked child must not share its parent's
+    socket.
     """
     key = (
         os.getpid(),

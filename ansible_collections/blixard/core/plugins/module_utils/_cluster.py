@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Shows and changes what applies to the whole cluster."""
+"""Reads and changes cluster-wide settings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ansible_collections.blixard.core.plugins.module_utils._text import counted,
 
 
 class Rules(NamedTuple):
-    """A group of settings: its two methods, and the field for each suboption."""
+    """A group of settings: its read and write methods, and the API field of each suboption."""
 
     read: str
     write: str
@@ -44,12 +44,15 @@ RULES = {
     ),
 }
 _SCALED = {"memory_overcommit": (1000, 0.001, 1000), "cpu_overcommit": (1000, 0.001, 10000), "free_disk": (10, 0, 90)}
-"""Factor to the API's thousandths, and the range, which the API would report in its own unit."""
+"""Conversion factor to the API's per-mille unit, and the valid range.
+
+The range is checked here because the API would report it in per-mille.
+"""
 _PLATFORM = "ClusterService/GetPlatform"
 
 
 def info(client: Client, params: dict) -> dict:
-    """The cluster's status, members and settings."""
+    """Return the cluster's status, members and settings."""
     status = client.call("ClusterService/GetClusterStatus", {})
     members = client.call(MEMBERS, {})
     platform = client.call(_PLATFORM, {})
@@ -70,7 +73,10 @@ def info(client: Client, params: dict) -> dict:
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: with the changes made so far in `partial`."""
+    """Apply the settings and return the task result.
+
+    :raises ApiError: with the changes made so far in `partial`.
+    """
     given = {group: _as_fields(group, params[group] or {}) for group in RULES}
     result = {"changed": False, "diff": [], "msg": "", "warnings": [], "operation": None}
     try:
@@ -90,7 +96,7 @@ def _set_rules(client: Client, group: str, given: dict, check_mode: bool, result
     before = client.call(rules.read, {})["rules"]
     after = dict(before, **given)
     if after != before and not check_mode:
-        # Without "enforced" in the mask the API turns it on whenever a limit is set.
+        # If "enforced" is not in the mask, the API enables enforcement whenever a limit is set.
         request = {"rules": after, "update_mask": [key for key in after if key in given or key == "enforced"]}
         with naming({f"rules.{field}": f"{group}.{option}" for option, field in rules.fields.items()}):
             result["warnings"] += client.call(rules.write, request).get("warnings", [])
@@ -103,7 +109,7 @@ def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
     reply = client.call("ClusterService/RaisePlatform", {"dry_run": check_mode})
     if reply["changed"]:
         sides = (before, reply["newest" if check_mode else "current"])
-        old, new = (one and {key: one[key] for key in ("number", "machine", "cpus")} for one in sides)
+        old, new = (platform and {key: platform[key] for key in ("number", "machine", "cpus")} for platform in sides)
         _add(result, change("platform", old, new, check_mode))
 
 

@@ -34,7 +34,10 @@ _DESCRIPTION = re.compile(rb"([0-9]{1,19}) ([0-7]{1,4})\n([0-9a-f]{64}) ")
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: as the API does, or for a local file."""
+    """Copy the file if needed and return the task result.
+
+    :raises ApiError: if an API call or access to a local file fails.
+    """
     mode = _mode(params["mode"])
     if params["src"] is None and params["content"] is None:
         raise ApiError("invalid_argument", "give src or content", field="src")
@@ -58,7 +61,7 @@ def _to_vm(client: Client, params: dict, mode: int | None, check_mode: bool) -> 
     with naming({"path": "dest"}):
         before = _in_guest(client, name, dest)
         after = _after(before, wanted._replace(mode=NEW_MODE), mode, params["force"])
-        if after != before and not after.mode:  # the API would make it 0644
+        if after != before and not after.mode:  # the API would treat mode 0 as 0644
             raise ApiError("invalid_argument", f"{dest} has mode 0000, which cannot be kept: give one", field="mode")
         if after != before and not check_mode:
             after = put(client, name, source, dest, after.mode)
@@ -88,7 +91,10 @@ def _after(before: GuestFile | None, wanted: GuestFile, mode: int | None, force:
 
 
 def _in_guest(client: Client, name: str, path: str) -> GuestFile | None:
-    """The guest hashes the file if it can: reading it through the agent is much slower."""
+    """Describe a guest file, or return None if it is missing.
+
+    The guest computes the hash if possible, because reading the file through the guest agent is much slower.
+    """
     try:
         end = run(client, name, ["/bin/sh", "-c", _DESCRIBE, "sh", path], timeout=int(COPY_SILENCE_SECONDS))
     except ApiError as error:

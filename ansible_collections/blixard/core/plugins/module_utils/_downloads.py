@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Writes what the API streams to local files: backups of the state, VM archives and images."""
+"""Downloads cluster state backups, VM archives and images to local files."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from ansible_collections.blixard.core.plugins.module_utils._files import replaci
 from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256
 
 SILENCE_SECONDS = 300.0
-"""The node reads and hashes a whole disk before it sends the first byte."""
+"""Idle timeout. The node reads and hashes an entire disk before it sends the first byte."""
 _ZEROS = bytes(1 << 20)
 _HEAD_BYTES = 5 << 20
-"""More than the sums and the specification at the beginning of a VM archive can be."""
+"""Upper bound on the size of the checksums and the specification at the start of a VM archive."""
 _BACKUP_HEAD = b"blixard backup 1\n"
 
 
 def backup(client: Client, params: dict, check_mode: bool) -> dict:
-    """Write the replicated state to `dest`, unless that has the same."""
+    """Write the replicated state to `dest`, unless the file already has that content."""
     dest = params["dest"]
     before = _described(dest)
     if before and not params["force"]:
@@ -49,7 +49,7 @@ def backup(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def image(client: Client, params: dict, check_mode: bool) -> dict:
-    """Write an image to `dest`, unless that has the same bytes."""
+    """Write an image to `dest`, unless the file already has that content."""
     dest = params["dest"]
     before = _described(dest)
     if before and not params["force"]:
@@ -68,13 +68,13 @@ def image(client: Client, params: dict, check_mode: bool) -> dict:
             _verify(_write(extents, target, dest), after["sha256"], "the image")
 
     if after != before and not check_mode:
-        request["version"] = found["version"]  # the newest may be another one by now
+        request["version"] = found["version"]  # pin the version, since a newer version may appear
         client.stream("VmImageService/ExportVmImage", request, receive, SILENCE_SECONDS)
     return dict(_result(dest, before, after, check_mode), image=found)
 
 
 def vm(client: Client, params: dict, check_mode: bool) -> dict:
-    """Write a VM's archive to `dest`, unless that has the same disk and specification."""
+    """Write a VM's archive to `dest`, unless the file already has the same disks and specification."""
     dest = params["dest"]
     before = _archive_at(dest)
     if before and not params["force"]:
@@ -115,14 +115,14 @@ def _data(part: dict) -> bytes:
 
 
 def _write(extents: Iterable[dict], target: BinaryIO, dest: str) -> str:
-    """Write extents, with holes for their zeros; the SHA-256 of it all."""
+    """Write extents as a sparse file and return the SHA-256 of the full content."""
     digest = hashlib.sha256()
     for extent in extents:
         data = _data(extent)
         for at in range(0, extent["zeros"], len(_ZEROS)):
             digest.update(memoryview(_ZEROS)[: extent["zeros"] - at])
         digest.update(data)
-        with writing(dest):  # or the client would blame its connection
+        with writing(dest):  # otherwise the client would report a connection error
             target.seek(extent["zeros"], os.SEEK_CUR)
             target.write(data)
     with writing(dest):
@@ -150,18 +150,18 @@ def _archive_at(path: str) -> dict | None:
 
 
 def _archive(head: bytes, size: int) -> dict:
-    """What tells two archives apart, from their first bytes. Each also has the time of its export."""
+    """Summarize an archive from its first bytes, for comparison. The export time is left out."""
     try:
         with closing(tarfile.open(fileobj=io.BytesIO(head), mode="r:")) as archive:
             sums, manifest = (archive.extractfile(archive.next()).read() for _member in range(2))
         disks = [line.split()[0] for line in sums.decode().splitlines() if not line.endswith("vm.json")]
-        said = json.loads(manifest)
-        found = {"size": size, "disk_sha256": " ".join(disks), "spec": said["spec"]}
-        if "boot_state" in said:
-            found["boot_state_sha256"] = hashlib.sha256(json.dumps(said["boot_state"]).encode()).hexdigest()
+        document = json.loads(manifest)
+        found = {"size": size, "disk_sha256": " ".join(disks), "spec": document["spec"]}
+        if "boot_state" in document:
+            found["boot_state_sha256"] = hashlib.sha256(json.dumps(document["boot_state"]).encode()).hexdigest()
         return found
     except (tarfile.TarError, AttributeError, IndexError, KeyError, TypeError, ValueError):
-        return {"size": size}  # some other file
+        return {"size": size}  # not a VM archive
 
 
 def _result(dest: str, before: dict | None, after: dict, check_mode: bool) -> dict:

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""What can go wrong between a task and the API, in words for the person who runs the play."""
+"""Defines ApiError, and converts API and connection failures to messages for the playbook user."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from contextlib import contextmanager
 from ansible_collections.blixard.core.plugins.module_utils._options import option_of, with_options
 
 _BROUGHT = re.compile(r"name|(from_)?snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume)")
-"""Fields that name what a task can make: VMs, snapshots, images and volumes."""
+"""Fields that name resources a task can create: VMs, snapshots, images and volumes."""
 
 
 class ApiError(Exception):
     """An error with the API's code and field.
 
     :param code: a code of the HTTP API (``invalid_argument``, ``unavailable``, ...).
-    :param message: one sentence; never a secret.
-    :param field: dotted path of the request field or the name of the option concerned.
-    :param retry_after: seconds after which a retry makes sense, or None.
-    :param endpoint: who said so; empty when nobody was asked.
-    :param elsewhere: another endpoint may do better.
-    :param transient: the same endpoint may do better in a moment.
+    :param message: one sentence, which must not contain a secret.
+    :param field: dotted path of the request field, or the name of the option.
+    :param retry_after: seconds to wait before a retry, or None.
+    :param endpoint: the endpoint that failed; empty for a local error.
+    :param elsewhere: whether another endpoint may succeed.
+    :param transient: whether a retry at the same endpoint may succeed.
     """
 
     def __init__(
@@ -55,18 +55,19 @@ class ApiError(Exception):
         return "{0}: {1}".format(self.field, self.message) if self.field else self.message
 
     def after(self, result):
-        """This error, with the task's result so far as its `partial`."""
+        """Add the task's result so far to `partial` and return this error."""
         self.partial = dict(result, **self.partial)
         return self
 
     def for_task(self):
-        """The error as text that names the task's option, not the API's field."""
+        """Format the error with the task's option name instead of the API field."""
         message = with_options(self.message)
         return "{0}: {1}".format(self.option, message) if self.option else message
 
     def foreseen(self, subject):
-        """What check mode says of `subject` where something is missing that an earlier task would
-        have brought, had it done more than say so. :raises ApiError: this one, where it is another.
+        """Return the check mode result for `subject` when a resource is missing that an earlier task may create.
+
+        :raises ApiError: this error, if it is not about such a resource.
         """
         if self.code != "not_found" or not _BROUGHT.fullmatch(self.field):
             raise self
@@ -78,7 +79,7 @@ class ApiError(Exception):
         }
 
     def result(self):
-        """The task result of this failure, with what had been done before it (`partial`)."""
+        """Return the failed task result, including the work done before the failure (`partial`)."""
         error = {
             "code": self.code,
             "message": self.message,
@@ -91,7 +92,7 @@ class ApiError(Exception):
 
 @contextmanager
 def naming(options):
-    """Errors in this block name the option that `options` has for their field."""
+    """Make errors in this block name an option. `options` maps API fields to option names."""
     try:
         yield
     except ApiError as error:
@@ -100,7 +101,7 @@ def naming(options):
 
 
 def from_reply(status, payload, endpoint):
-    """The ApiError of a reply that is not 200. `payload` is its decoded body or None."""
+    """Return the ApiError for a non-200 reply. `payload` is the decoded body, or None."""
     body = payload.get("error") if isinstance(payload, dict) else None
     if not isinstance(body, dict):
         gone = status in (502, 503, 504)
@@ -125,7 +126,7 @@ def from_reply(status, payload, endpoint):
 
 
 def from_unix(error, path, endpoint):
-    """The ApiError of a Unix socket that could not be opened, or was lost."""
+    """Return the ApiError for a failed or lost Unix socket connection."""
     if isinstance(error, FileNotFoundError):
         message = (
             "there is no API socket at {0}: is blixardd running on this host? "
@@ -145,7 +146,7 @@ def from_unix(error, path, endpoint):
 
 
 def from_tls(error, endpoint):
-    """The ApiError of an HTTPS endpoint that could not be reached, or was lost."""
+    """Return the ApiError for a failed or lost HTTPS connection."""
     if isinstance(error, ssl.SSLCertVerificationError):
         message = (
             "the certificate of {0} is not trusted ({1}): give the cluster's CA with ca_file "
@@ -161,7 +162,7 @@ def from_tls(error, endpoint):
 
 
 def lost(error, endpoint):
-    """The ApiError of a connection that failed for a reason that may pass."""
+    """Return the ApiError for a transient connection failure."""
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
     return ApiError(
         "unavailable",
@@ -173,7 +174,7 @@ def lost(error, endpoint):
 
 
 def late(endpoint, seconds):
-    """The ApiError of a reply that did not come in time: the outcome is unknown."""
+    """Return the ApiError for a reply that timed out. The outcome of the call is unknown."""
     message = "no reply from {0} within {1:g} s".format(endpoint, seconds)
     return ApiError("deadline_exceeded", message, endpoint=endpoint)
 

@@ -19,7 +19,10 @@ _NOT_RUN = Finished(rc=0, stdout=b"", stderr=b"", signal=0, truncated=False)
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: also if the program fails, with its output in `partial`."""
+    """Run the program and return the task result.
+
+    :raises ApiError: also if the program fails, with its output in `partial`.
+    """
     name = params["name"]
     command = ["/bin/sh", "-c", params["shell"]] if params["shell"] else params["argv"]
     if not command:
@@ -46,7 +49,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def _done_already(client: Client, params: dict) -> str:
-    """Why the program need not run, or ''."""
+    """Return the reason to skip the program, or an empty string."""
 
     def exists(path: str) -> bool:
         return run(client, params["name"], ["test", "-e", path]).rc == 0

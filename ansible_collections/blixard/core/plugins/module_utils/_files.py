@@ -18,7 +18,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 
 @contextmanager
 def writing(path: str) -> Iterator[None]:
-    """An OSError in this block becomes an ApiError that names the file and this machine."""
+    """Convert an OSError in this block to an ApiError that names the file and this host."""
     try:
         yield
     except OSError as error:
@@ -28,7 +28,7 @@ def writing(path: str) -> Iterator[None]:
 
 @contextmanager
 def replacing(path: str) -> Iterator[BinaryIO]:
-    """A new file with mode 0600, which replaces `path` if the block succeeds."""
+    """Yield a new file with mode 0600, which replaces `path` if the block succeeds."""
     with writing(path):
         if os.path.exists(path) and not os.path.isfile(path):
             raise OSError(errno.EINVAL, "it is not a regular file")

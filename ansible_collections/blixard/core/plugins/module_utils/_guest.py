@@ -24,7 +24,7 @@ from ansible_collections.blixard.core.plugins.module_utils._http import file_sha
 STDIN_BYTES_MAX = 1 << 20
 """The daemon refuses more input. Copy a file into the guest instead."""
 COPY_SILENCE_SECONDS = 300.0
-"""The guest hashes a whole file before the last item of the stream."""
+"""Idle timeout. The guest hashes the entire file before the last item of the stream."""
 
 
 class Finished(NamedTuple):
@@ -137,7 +137,7 @@ def fetch_file(
     with replacing(destination) as target:
 
         def write(data: bytes) -> None:
-            with writing(destination):  # or the client would blame its connection
+            with writing(destination):  # otherwise the client would report a connection error
                 target.write(data)
 
         found = read_file(client, name, path, write)
@@ -146,5 +146,5 @@ def fetch_file(
 
 
 def local_mode(mode: int) -> int:
-    """A guest is not trusted to make a local file setuid, or writable by others."""
+    """Restrict a guest file's mode. A guest must not make a local file setuid or writable by others."""
     return mode & 0o755

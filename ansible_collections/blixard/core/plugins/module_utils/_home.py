@@ -2,9 +2,9 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""A VM that has a home: it moves there, unless it is kept away by what passes.
+"""Migrates a VM to its home node, unless a temporary condition prevents it.
 
-Else a playbook that runs every hour would move VMs back onto the host that is being emptied.
+Without that exception, a playbook that runs every hour would migrate VMs back to a node that is being drained.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST as
 from ansible_collections.blixard.core.plugins.module_utils._operation import LIST
 
 ANYWHERE = "*"
-"""Has a VM forget its home."""
+"""Value of the `node` option that clears a VM's home node."""
 
 
 def bring(client, params, check_mode, result):
-    """Have the VM of a task's result at home; changes the result.
+    """Migrate the VM in `result` to its home node, and update `result` in place.
 
-    :raises ApiError: where it cannot get there, with `partial` set to the result so far.
+    :raises ApiError: if the migration fails, with the result so far in `partial`.
     """
     vm, home = result["vm"], params["node"]
-    # A cluster that knows no homes has refused the task where the VM was elsewhere.
+    # A cluster without home node support has already rejected the task if the VM is on another node.
     if home in (None, ANYWHERE) or not vm or "home" not in vm or vm["node"] in ("", home):
         return
     name = vm["spec"]["name"]
@@ -33,7 +33,7 @@ def bring(client, params, check_mode, result):
         try:
             moved = move(client, _as_move(params, name), check_mode)
         except ApiError as error:
-            why = _kept_away(client, name, home)  # since a moment ago
+            why = _kept_away(client, name, home)  # the condition may have just arisen
             if not why:
                 error.partial = dict(result, **error.partial)
                 raise
@@ -64,19 +64,19 @@ def _as_move(params, name):
 
 
 def _kept_away(client, name, home):
-    """What keeps a VM from its home for now, in words; empty where nothing does."""
-    node = next((one for one in client.call(NODES, {})["nodes"] if one["name"] == home), None)
+    """Return the reason why the VM cannot migrate to its home node now, or an empty string."""
+    node = next((candidate for candidate in client.call(NODES, {})["nodes"] if candidate["name"] == home), None)
     if node is None:
-        return ""  # the move says which nodes there are
+        return ""  # the migration's error will list the known nodes
     if node["state"] != "active":
         reason = " ({0})".format(node["reason"]) if node["reason"] else ""
         return "{0} is {1}{2}".format(home, node["state"], reason)
     if node["silent_since_ms"]:
         return "{0} does not answer".format(home)
-    for one in client.call(LIST, {"running": True})["operations"]:
-        steps = [step for step in one["steps"] if step["name"] == name]
+    for operation in client.call(LIST, {"running": True})["operations"]:
+        steps = [step for step in operation["steps"] if step["name"] == name]
         if any(step["state"] in ("waiting", "running") for step in steps):
-            return "operation {0} ({1}) moves it".format(one["id"], one["kind"])
-        if one["name"] == name and one["target"] != home:
-            return "operation {0} moves it to {1}".format(one["id"], one["target"])
+            return "operation {0} ({1}) moves it".format(operation["id"], operation["kind"])
+        if operation["name"] == name and operation["target"] != home:
+            return "operation {0} moves it to {1}".format(operation["id"], operation["target"])
     return ""

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""HTTP/1.1 over a Unix socket or TLS, with nothing but the standard library."""
+"""HTTP/1.1 over a Unix socket, TLS or SSH, using only the standard library."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ CONTINUE_SECONDS = 5.0
 
 
 class Endpoint:
-    """One place where the API listens; `text` is its address."""
+    """An API endpoint. `text` is its address."""
 
     def __init__(self, address):
         self.text = str(address)
@@ -46,16 +46,16 @@ class Endpoint:
         return self.scheme == "unix"
 
     def explain(self, error):
-        """The ApiError for an OSError that this endpoint caused."""
+        """Return the ApiError for an OSError at this endpoint."""
         if self.is_unix:
             return from_unix(error, self.path, self.text)
         return from_tls(error, self.text)
 
 
 def read_endpoints(texts):
-    """The endpoints that the texts name, without those whose wire is another than HTTP.
+    """Parse endpoint addresses, and drop the endpoints whose transport is not HTTP.
 
-    :raises ApiError: invalid_argument, field ``endpoint``, where one is wrong or none is left.
+    :raises ApiError: invalid_argument with field ``endpoint``, if an address is invalid or none is left.
     """
     if not texts:
         raise ApiError("invalid_argument", "at least one is needed", field="endpoint")
@@ -89,9 +89,9 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 def tls_context(ca_file):
-    """Verifies certificate and host name; `ca_file` replaces the system's authorities.
+    """Return a context that verifies the certificate and host name. `ca_file` replaces the system CAs.
 
-    :raises ApiError: invalid_argument when `ca_file` cannot be read or holds no certificate.
+    :raises ApiError: invalid_argument if `ca_file` cannot be read or holds no certificate.
     """
     try:
         context = ssl.create_default_context(cafile=ca_file or None)
@@ -104,7 +104,7 @@ def tls_context(ca_file):
 
 
 def open_connection(endpoint, ca_file, timeout):
-    """A connection that connects on its first request."""
+    """Return a connection that connects on its first request."""
     if endpoint.is_unix:
         return _UnixConnection(endpoint.path, timeout)
     if endpoint.scheme == "ssh":
@@ -115,7 +115,7 @@ def open_connection(endpoint, ca_file, timeout):
 
 
 def is_open(connection):
-    """Whether an idle connection can be used: it is readable only if the server has closed it."""
+    """Return whether an idle connection is usable. Its socket is readable only if the server has closed it."""
     if connection.sock is None:
         return False
     poll = select.poll()
@@ -124,19 +124,19 @@ def is_open(connection):
 
 
 def set_timeout(connection, seconds):
-    """Bounds each read and write of this connection from now on."""
+    """Set the timeout for each later read and write on the connection."""
     connection.timeout = seconds
     if connection.sock is not None:
         connection.sock.settimeout(seconds)
 
 
 def upload(connection, target, headers, path, size, offset=0):
-    """POST the bytes from `offset` to `size` of the file `path`; returns the response, unread.
+    """POST the bytes from `offset` to `size` of the file `path`, and return the unread response.
 
-    The server judges the request before it is sent a body. The connection cannot be reused
-    when it refused: what it would read next is undefined.
+    The server checks the request before the body is sent. After a rejection the connection cannot be reused, because
+    the server may or may not still expect the body.
 
-    :raises ApiError: failed_precondition when the file is shorter than `size`.
+    :raises ApiError: failed_precondition if the file is shorter than `size`.
     """
     connection.putrequest("POST", target)
     for name, value in headers.items():
@@ -150,7 +150,7 @@ def upload(connection, target, headers, path, size, offset=0):
     try:
         _send_file(connection, path, size, offset)
     except (BrokenPipeError, ConnectionResetError) as error:
-        try:  # the server may have said why before it closed
+        try:  # the server may have sent an error before it closed the connection
             return connection.getresponse()
         except (OSError, http.client.HTTPException):
             raise error from None
@@ -171,7 +171,7 @@ def _send_file(connection, path, size, offset):
 
 
 def _refusal(sock):
-    """None when the server asks for the body (or stays silent), else its final response."""
+    """Return the server's early final response, or None after ``100 Continue`` or a timeout."""
     # Unbuffered: a buffered reader could swallow bytes that belong to the next response.
     raw = sock.makefile("rb", buffering=0)
     usual = sock.gettimeout()
@@ -193,7 +193,7 @@ def _refusal(sock):
 
 
 class _Pushback(io.RawIOBase):
-    """Stands for a socket whose first line has been read already."""
+    """A socket substitute that replays a first line which has already been read."""
 
     def __init__(self, head, raw):
         super().__init__()
@@ -216,7 +216,10 @@ class _Pushback(io.RawIOBase):
 
 
 def file_size(path):
-    """Length in bytes. :raises ApiError: invalid_argument when `path` is not a readable file."""
+    """Return a file's size in bytes.
+
+    :raises ApiError: invalid_argument if `path` is not a readable file.
+    """
     try:
         with open(path, "rb") as source:
             return os.fstat(source.fileno()).st_size
@@ -225,12 +228,15 @@ def file_size(path):
 
 
 def file_sha256(path):
-    """Hex SHA-256 of a file, read in pieces. :raises ApiError: when it cannot be read."""
+    """Return a file's SHA-256 hex digest.
+
+    :raises ApiError: if the file cannot be read.
+    """
     return file_hash(path, "sha256")
 
 
 def file_hash(path, algorithm, count=sys.maxsize):
-    """The same by any algorithm, of its first `count` bytes."""
+    """Return the hex digest of the first `count` bytes of a file."""
     digest = hashlib.new(algorithm)
     try:
         with open(path, "rb") as source:
@@ -243,6 +249,6 @@ def file_hash(path, algorithm, count=sys.maxsize):
 
 
 def _unreadable(path, error):
-    # A task can run on the controller or on a target, so say which machine this is.
+    # A task can run on the controller or on a target, so name the host.
     message = "cannot read {0} on {1}: {2}".format(path, socket.gethostname(), error.strerror)
     return ApiError("invalid_argument", message, field="path")

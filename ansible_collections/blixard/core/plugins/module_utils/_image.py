@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Images: uploaded, or read by the node from a file or a URL, only when the bytes are missing."""
+"""Manages images. Content is uploaded, or imported by the node from a file or URL, only if it is missing."""
 
 from __future__ import annotations
 
@@ -14,17 +14,20 @@ from ansible_collections.blixard.core.plugins.module_utils._http import file_has
 from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, text_map
 
 WATCH_SILENCE_SECONDS = 90.0
-"""A node that watches transfers says something three times a minute at least."""
+"""Idle timeout. A node sends an update on watched transfers at least three times a minute."""
 IMPORT_SILENCE_SECONDS = 300.0
-"""A node reports the progress of an import far more often than this."""
+"""Idle timeout. A node reports the progress of an import far more often than this."""
 RESUMED_BYTES_MIN = 4 << 20
-"""Of a shorter upload a node keeps nothing."""
+"""Smaller uploads are not resumable: the node keeps no partial data for them."""
 
 _LOGIN = {"url_username": "username", "url_password": "password", "url_headers": "headers"}
 
 
 def ensure(client, params, check_mode):
-    """Bring one image record to `params`; returns the task's result. :raises ApiError: see there."""
+    """Make an image match `params` and return the task result.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     params = resolved(params)
     for option in _LOGIN:
         if params[option] and not params["url"] and params["state"] == "present":
@@ -46,7 +49,7 @@ def _present(client, params, check_mode):
             return _from_path(client, dict(params, path=params["controller_path"]), check_mode)
     if params["path"]:
         return _from_path(client, params, check_mode)
-    if is_url(params["checksum"]):  # the node alone reads the list
+    if is_url(params["checksum"]):  # only the node reads the checksum list
         return (_from_url if check_mode else _from_node)(client, params, check_mode)
     if _sums(params):
         return _from_node_checked(client, params, check_mode)
@@ -58,7 +61,7 @@ def _present(client, params, check_mode):
 
 
 def info(client, params):
-    """The images that match all the filters given."""
+    """Return the images that match all given filters."""
     request = {"name": params["name"] or ""}
     images = client.call("VmImageService/ListVmImages", request)["images"]
     version = params["version"]
@@ -79,7 +82,7 @@ def _absent(client, params, check_mode):
 
 
 def _as_recorded(client, params, check_mode):
-    """Without a source the image has to be there."""
+    """Update an image for which no source is given. The image must exist."""
     image = _lookup(client, params)
     if image is None:
         message = "there is no image {0}: give path, node_path or url".format(_label(params))
@@ -89,25 +92,25 @@ def _as_recorded(client, params, check_mode):
 
 
 def _apply(client, params, wanted, check_mode):
-    """One ApplyVmImage, with where the image is to be."""
+    """Call ApplyVmImage, including the replica placement."""
     request = dict(wanted, dry_run=check_mode, **_placing(params))
     return client.call("VmImageService/ApplyVmImage", request)
 
 
 def _placing(params):
-    """Where the image is to be, as the API has it; nothing where nothing is said."""
+    """Return the API fields for replica placement, or an empty dict if no placement option is set."""
     fields = {"replicas": "replicas", "pinned": "pins", "prefetched": "prefetch"}
-    said = {field: params[option] for option, field in fields.items() if params[option] is not None}
-    if not said:
+    placement = {field: params[option] for option, field in fields.items() if params[option] is not None}
+    if not placement:
         return {}
     for field in ("pins", "prefetch"):
-        if field in said:
-            said[field] = ["*" if node == "all" else node for node in said[field]]
-    return {"placing": said, "placing_mask": sorted(said)}
+        if field in placement:
+            placement[field] = ["*" if node == "all" else node for node in placement[field]]
+    return {"placing": placement, "placing_mask": sorted(placement)}
 
 
 def _placed(client, params, result):
-    """An image that was just brought in is a new record: say where that one is to be."""
+    """Apply the replica placement to the new record of a just imported image."""
     image = result["image"]
     reply = _apply(client, params, dict(_identity(params), sha256=image["sha256"]), False)
     if reply["changed"]:
@@ -117,18 +120,18 @@ def _placed(client, params, result):
 
 
 def _spread(client, params, result):
-    """Wait until the copies are there, and say who sent how much."""
+    """Wait until all image replicas are complete, and report the bytes sent by each node."""
     before = result["image"]["holders"]
     request = dict(_identity(params), until_done=True, timeout_seconds=params["wait_timeout"])
     method = "VmImageService/WatchImageTransfers"
     last = client.final(method, request, silence=WATCH_SILENCE_SECONDS)
     transfers = last["transfers"] if last else []
-    for one in sorted(transfers, key=lambda one: not one["problem"]):
-        if one["reason"]:
-            why = one["problem"] or "it is {0} after {1} s".format(
-                one["phase"], params["wait_timeout"]
+    for pending in sorted(transfers, key=lambda pending: not pending["problem"]):
+        if pending["reason"]:
+            why = pending["problem"] or "it is {0} after {1} s".format(
+                pending["phase"], params["wait_timeout"]
             )
-            message = "{0} did not come to {1}: {2}".format(_label(params), one["node"], why)
+            message = "{0} did not come to {1}: {2}".format(_label(params), pending["node"], why)
             error = ApiError("deadline_exceeded", message)
             error.partial = result
             raise error
@@ -146,7 +149,7 @@ def _from_path(client, params, check_mode):
     size, sums = file_size(params["path"]), _sums(params)
     wanted = dict(_wanted(params), size_bytes=size)
     wanted.update(sums or {"sha256": file_hash(params["path"], "sha256")})
-    # With a checksum the file is read only where the name is new: it may be an old one's.
+    # With a checksum, hash the file only for a new image: the checksum may belong to an older image.
     reply = _apply(client, params, wanted, check_mode or bool(sums))
     if sums and _is_new(reply) and (check_mode or not reply["needs_content"]):
         checked(params["path"], params)
@@ -159,9 +162,9 @@ def _from_path(client, params, check_mode):
 
 
 def _upload(client, request, path, size):
-    """Send a file, or what the node lacks of it since an earlier run was interrupted."""
+    """Upload a file, resuming an interrupted upload if possible."""
     method = "VmImageService/UploadVmImage"
-    silence = 6.0 * (600 + (size >> 20))  # as long as a node may take to unpack it
+    silence = 6.0 * (600 + (size >> 20))  # the time a node may take to unpack the file
     kept = _kept(client, request) if size > RESUMED_BYTES_MIN else None
     if kept is not None:
         request, offset = dict(request, resumable=True), kept["kept_bytes"]
@@ -176,7 +179,7 @@ def _upload(client, request, path, size):
 
 
 def _kept(client, request):
-    """What the node has of an upload; None where it does not say, as an older one."""
+    """Return the node's partial upload, or None if the node does not report it, as with older versions."""
     try:
         return client.call("VmImageService/GetVmImageUpload", _identity(request))
     except ApiError as error:
@@ -186,7 +189,10 @@ def _kept(client, request):
 
 
 def checked(path, params):
-    """The checksum of a file, as options. :raises ApiError: if `params` expect another one."""
+    """Hash a file and return its checksum as an option.
+
+    :raises ApiError: if `params` expect a different checksum.
+    """
     field, algorithm = ("checksum", "sha512") if params["checksum"] else ("sha256", "sha256")
     found = file_hash(path, algorithm)
     if params[field] and found != params[field]:
@@ -196,12 +202,12 @@ def checked(path, params):
 
 
 def _sums(params):
-    """What is said of the source's checksum, as the API has it."""
+    """Return the API fields for the source's expected checksum."""
     return {field: params[field] for field in ("sha256", "checksum") if params[field]}
 
 
 def _told(reply, wanted, size):
-    """The hash and length for a message: of the image that was made of the source, if one was."""
+    """Return the hash and size to report: of the converted image if there is one, otherwise of the source."""
     image = reply["image"]
     if image and image.get("source"):
         return image["sha256"], image["size_bytes"]
@@ -209,7 +215,7 @@ def _told(reply, wanted, size):
 
 
 def _from_node_checked(client, params, check_mode):
-    """Under a new name the node reads the source, whatever bytes of that checksum it has."""
+    """Import a source with a checksum. For a new image the node reads the source even if it has matching content."""
     wanted = dict(_wanted(params), **_sums(params))
     source = params["node_path"] or params["url"]
     reply = _apply(client, params, wanted, check_mode or bool(source))
@@ -225,7 +231,7 @@ def _from_node_checked(client, params, check_mode):
 
 
 def _from_node(client, params, check_mode):
-    """Without a checksum only the node can tell whether its file is the recorded content."""
+    """Import on the node, because without a checksum only the node can compare its file with the image."""
     before = _lookup(client, params)
     if not check_mode:
         done = _import(client, params)
@@ -244,7 +250,7 @@ def _from_node(client, params, check_mode):
 
 
 def _from_url(client, params, check_mode):
-    """Without a checksum, an image that is there is taken for what the URL led to."""
+    """Import from a URL. Without a checksum, an existing image is assumed to match the URL's content."""
     before = _lookup(client, params)
     if before is not None:
         wanted = dict(_wanted(params), sha256=before["sha256"])
@@ -261,7 +267,7 @@ def _from_url(client, params, check_mode):
 
 
 def _import(client, params):
-    """Have the node read its file or the URL; the last item of the progress."""
+    """Make the node import its file or the URL, and return the last progress item."""
     request = dict(_wanted(params), **_format(params))
     request.update(_sums(params))
     if params["url"]:
@@ -317,7 +323,7 @@ def _label(params):
 def _brought(params, compared, sent, sha256, size):
     text = "{0}, sha256 {1}…{2}".format(megabytes(size), sha256[:4], _same(sent))
     reply = dict(compared, changed=sent["changed"], warnings=sent.get("warnings"))
-    if sent["image"].get("source") and not reply["before"]:  # what was foreseen is of the source
+    if sent["image"].get("source") and not reply["before"]:  # the predicted diff describes the source
         reply["after"] = _yaml(sent["image"])
     result = _result(params, reply, sent["image"], text)
     return dict(result, brought=True)
@@ -337,12 +343,12 @@ def _compared(params, reply, sha256, size, check_mode):
 
 
 def _is_new(reply):
-    """Whether there was no image of this name and version."""
+    """Return whether no image with this name and version existed."""
     return reply["changed"] and not reply["before"]
 
 
 def _same(reply):
-    """Where the bytes of a new image were already."""
+    """Return a message suffix that names an existing image with the same content, if any."""
     other = reply.get("same_as")
     return ", the content of {0}, which is stored once".format(other) if other else ""
 
@@ -365,7 +371,7 @@ def _result(params, reply, image, message):
 
 
 def _yaml(image):
-    """The declared part of an image as YAML; every JSON text is one YAML scalar."""
+    """Format the declared fields of an image as YAML. JSON values are valid YAML."""
     if image is None:
         return ""
     keys = ("name", "version", "sha256", "format", "node_path", "metadata")

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Sets what a node is to the cluster's log: its role, whether it leads, whether it belongs at all."""
+"""Manages a node's Raft membership: its role, leadership and removal."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 LOOK_SECONDS = 0.2
-"""The API has no call that waits for a member."""
+"""Polling interval. The API has no call that waits for a member."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: as the API does."""
+    """Apply the requested membership and return the task result.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     name = params["name"]
     member = _member(client, name)
     if params["state"] == "absent":
@@ -63,7 +66,10 @@ def _shown(member: dict) -> dict:
 
 
 def _settled(client: Client, name: str, seconds: float) -> dict:
-    """The member once it has a vote, or none, as its role says: a new voter catches up first."""
+    """Wait until the member's voting status matches its role, and return the member.
+
+    A new voter must catch up first.
+    """
     end = time.monotonic() + seconds
     while True:
         member = _member(client, name)

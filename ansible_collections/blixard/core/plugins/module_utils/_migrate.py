@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Moves of VMs: begun, or joined where they are under way, and waited for."""
+"""Starts a VM migration, or attaches to a running migration, and waits for it."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, mib_per_second
 
 WAIT_MARGIN_SECONDS = 10.0
-"""The daemon ends a wait itself; this is how much longer the client listens."""
+"""Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
 VM, MIGRATE = "VmService/GetVmStatus", "VmService/MigrateVm"
 LIST, GET = "OperationService/ListOperations", "OperationService/GetOperation"
 
 
 def ensure(client, params, check_mode):
-    """Have a VM be on another node, or on the one that is named; returns the task's result.
+    """Migrate a VM to the named node, or to any other node, and return the task result.
 
-    In check mode the daemon plans the same move, and says what it will take.
+    In check mode the daemon plans the migration and estimates its size and duration.
 
-    :raises ApiError: with `partial` set to the result so far once a move was begun.
+    :raises ApiError: with the result so far in `partial` once a migration has started.
     """
     name = params["name"]
     under_way = _under_way(client, params)
@@ -48,9 +48,9 @@ def ensure(client, params, check_mode):
 
 
 def _under_way(client, params):
-    """The move that brings the VM where it is to be; None where there is none."""
+    """Return the running migration of the VM to the requested node, or None."""
     found = client.call(LIST, {"vm_name": params["name"], "running": True})["operations"]
-    wanted = (one for one in found if params["node"] in (None, one["target"]))
+    wanted = (operation for operation in found if params["node"] in (None, operation["target"]))
     return next(wanted, None)
 
 
@@ -68,7 +68,7 @@ def _request(params, check_mode):
 
 
 def _waited(client, params, result):
-    """The result once the move is over, where that is waited for."""
+    """Wait for the migration to end if `wait` is set, and return the result."""
     if not params["wait"]:
         return result
     request = {"id": result["operation"]["id"], "wait_seconds": params["wait_timeout"]}
@@ -118,7 +118,7 @@ def _diff(name, before, after):
 
 
 def _plan(operation):
-    """What check mode says, as far as it is known."""
+    """Return the check mode message, with size and duration if known."""
     text = "{name} would move from {source} to {target}".format(**operation)
     size, seconds = operation["progress"]["bytes_total"], operation["seconds_left"]
     if size:

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""What every module does when it runs on a target."""
+"""Code shared by all modules when they run on a target."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ansible_collections.blixard.core.plugins.module_utils._redaction import url
 
 
 class UrlModule(AnsibleModule):
-    """A module with URLs among its options. Ansible writes the options to the target's system log."""
+    """A module that redacts secrets in URLs, because Ansible writes the options to the target's system log."""
 
     def log(self, msg: str, log_args: dict | None = None) -> None:
         super().log(*without_secrets([msg, log_args], url_secrets(self.params)))
@@ -30,7 +30,7 @@ def finish(module: AnsibleModule, perform: Callable[..., dict], *more: Any) -> N
     secrets = url_secrets(module.params)
     if secrets:
         result = without_secrets(result, secrets)
-        module.params = without_secrets(module.params, secrets)  # Ansible returns them as the invocation
+        module.params = without_secrets(module.params, secrets)  # Ansible returns the params as the invocation
     for warning in result.pop("warnings", ()):
         module.warn(warning)
     if result.get("failed"):

@@ -14,7 +14,7 @@ BUILT_IN = ("user", "nat")
 
 
 def info(client: Client, params: dict) -> dict:
-    """The networks that match all the filters given, by name."""
+    """Return the networks that match all given filters, sorted by name."""
     nodes = client.call(LIST, {})["nodes"]
     networks = [
         {
@@ -26,5 +26,5 @@ def info(client: Client, params: dict) -> dict:
         for name in sorted({name for node in nodes for name in node["networks"]})
         if not params["name"] or name == params["name"]
     ]
-    networks = [one for one in networks if not params["node"] or params["node"] in one["nodes"]]
+    networks = [network for network in networks if not params["node"] or params["node"] in network["nodes"]]
     return {"changed": False, "networks": networks, "msg": counted(len(networks), "network")}

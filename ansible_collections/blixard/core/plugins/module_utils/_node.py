@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""A node that takes VMs, takes none, or is emptied: brought there, and its VMs home."""
+"""Cordons, drains and uncordons a node, and migrates its VMs back."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ MOVES = ("live", "offline", "restart")
 
 
 def ensure(client, params, check_mode):
-    """Have a node take VMs or none, or be empty; returns the task's result.
+    """Make a node active, cordoned or drained, and return the task result.
 
-    :raises ApiError: with `partial` set to the result so far once something was begun.
+    :raises ApiError: with the result so far in `partial` once an operation has started.
     """
     run = {"active": _active, "cordoned": _cordoned, "drained": _drained}[params["state"]]
     return run(client, params, check_mode, _node(client, params["name"]))
@@ -33,9 +33,9 @@ def ensure(client, params, check_mode):
 
 def _node(client, name):
     nodes = client.call(LIST, {})["nodes"]
-    node = next((one for one in nodes if one["name"] == name), None)
+    node = next((candidate for candidate in nodes if candidate["name"] == name), None)
     if node is None:
-        known = ", ".join(one["name"] for one in nodes)
+        known = ", ".join(candidate["name"] for candidate in nodes)
         message = "there is no node {0} (nodes: {1})".format(name, known)
         raise ApiError("not_found", message, field="name")
     if "state" not in node:
@@ -68,7 +68,7 @@ def _drained(client, params, check_mode, node):
     }
     operation, changed, notes = _begin(client, DRAIN, request, params, check_mode)
     if check_mode:
-        changed = node["state"] == "active" or any(one["way"] != "leave" for one in _steps(operation))
+        changed = node["state"] == "active" or any(step["way"] != "leave" for step in _steps(operation))
     result = _result(node, "drained", changed, "", operation, notes, params["reason"])
     if check_mode:
         expected = _expected(operation) if operation else "no guest is on"
@@ -93,7 +93,7 @@ def _active(client, params, check_mode, node):
         if out and not check_mode:
             result["node"] = client.call(UNCORDON, {"name": name})["node"]
         return result
-    # In one call: else who wants a VM at home would move it there in between.
+    # Uncordon and return the VMs in one call. Otherwise another playbook could migrate a VM home in between.
     request = {"name": name, "which": params["return_vms"], "uncordon": True}
     operation, changed, notes = _begin(client, RETURN, request, params, check_mode)
     result = _result(node, "active", changed or out, text, operation, notes)
@@ -111,10 +111,10 @@ def _active(client, params, check_mode, node):
 
 
 def _begin(client, method, request, params, check_mode):
-    """Begin an operation with several VMs; returns it or None, whether something has changed, and
-    what the cluster warns of.
+    """Start a multi-VM operation. Return the operation (or None), whether anything changed, and the warnings.
 
-    There is one at a time: this one waits for its turn, and joins one that does the same.
+    Only one multi-VM operation runs at a time. With `wait`, attach to an equivalent running operation, or wait for a
+    different operation to end.
     """
     name, waits = request["name"], params["wait"] and not check_mode
     request = dict(
@@ -134,7 +134,7 @@ def _begin(client, method, request, params, check_mode):
         try:
             reply = client.call(method, request)
         except ApiError as error:
-            # Without a field it may be about an operation that began, or ended, at that moment.
+            # An error without a field may be a race with an operation that just started or ended.
             if not waits or refused or error.code != "failed_precondition" or error.field:
                 raise
             refused = several(client) is None
@@ -151,7 +151,10 @@ def _does(operation, method, name):
 
 
 def _finished(client, params, result):
-    """The operation of a result once it is over. :raises ApiError: where it came to nothing."""
+    """Wait for the operation in `result` to end, and return it.
+
+    :raises ApiError: if the operation does not complete.
+    """
     operation = result["operation"]
     if operation is None:
         return None
@@ -168,15 +171,15 @@ def _finished(client, params, result):
 
 def _result(node, state, changed, msg, operation=None, notes=(), reason=None):
     header = "node " + node["name"]
-    moves = [one for one in _steps(operation) if one["way"] in MOVES]
+    moves = [step for step in _steps(operation) if step["way"] in MOVES]
     before, after = ["state: " + node["state"]], ["state: " + (state if changed else node["state"])]
     new_reason = "" if state == "active" else (changed and reason) or node["reason"]
     before += ["reason: " + node["reason"]] if node["reason"] else []
     after += ["reason: " + new_reason] if new_reason else []
     if moves:
-        home = operation["target"]  # where VMs return to, they are elsewhere before
-        before += ["{0}: {1}".format(one["name"], "elsewhere" if home else node["name"]) for one in moves]
-        after += ["{0}: {1}".format(one["name"], one["target"]) for one in moves]
+        home = operation["target"]  # set only when VMs return to the node
+        before += ["{0}: {1}".format(step["name"], "elsewhere" if home else node["name"]) for step in moves]
+        after += ["{0}: {1}".format(step["name"], step["target"]) for step in moves]
     result = {
         "changed": changed,
         "node": node,
@@ -197,8 +200,8 @@ def _steps(operation):
 
 
 def _lines(operation):
-    """A line for each VM."""
-    return [_line(one) for one in _steps(operation)]
+    """Return one message line per VM."""
+    return [_line(step) for step in _steps(operation)]
 
 
 def _line(step):
@@ -216,7 +219,7 @@ def _line(step):
 
 def _expected(operation):
     text = _count(operation)
-    size = sum(one["bytes"] for one in operation["steps"])
+    size = sum(step["bytes"] for step in operation["steps"])
     text += ", " + binary_size(size) if size else ""
     return text + (", about {0} s".format(operation["seconds_left"]) if operation["seconds_left"] else "")
 
@@ -226,14 +229,14 @@ def _done(operation, verb):
 
 
 def _count(operation):
-    moved = sum(one["way"] in MOVES for one in operation["steps"])
+    moved = sum(step["way"] in MOVES for step in operation["steps"])
     return "1 VM" if moved == 1 else "{0} VMs".format(moved)
 
 
 def _failure(name, operation):
-    """Why an operation came to nothing, with each VM that did not move."""
+    """Describe a failed or cancelled operation, listing each VM whose step failed."""
     what = "the drain of {0}" if operation["kind"] == "drain_node" else "the return of VMs to {0}"
     text = what.format(name) + (" failed" if operation["state"] == "failed" else " was cancelled")
     text += ": " + operation["message"] if operation["message"] else ""
-    failed = [one for one in operation["steps"] if one["state"] == "failed"]
-    return "\n".join([text, *("{0}: {1}".format(one["name"], one["reason"]) for one in failed)])
+    failed = [step for step in operation["steps"] if step["state"] == "failed"]
+    return "\n".join([text, *("{0}: {1}".format(step["name"], step["reason"]) for step in failed)])

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Nodes, with what the cluster sees of them as its members."""
+"""Lists nodes together with their Raft membership status."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 LIST, MEMBERS = "NodeService/ListNodes", "MemberService/ListMembers"
 HEALTH = "ClusterService/HealthCheck"
 LOOK_SECONDS = 1.0
-"""Between two looks at members: how far they are is no event."""
+"""Polling interval. A member's replication progress produces no event."""
 
 
 def info(client, params):
-    """The nodes, as they are or once they are as it is waited for.
+    """Return the nodes, after waiting for them to be ready if `wait` is set.
 
-    :raises ApiError: deadline_exceeded, with what was still missing.
+    :raises ApiError: deadline_exceeded, naming the unmet condition.
     """
     end = time.monotonic() + params["wait_timeout"]
     while True:
@@ -39,11 +39,11 @@ def info(client, params):
 
 
 def _seen(client, name):
-    """All nodes, or the one of that name, and how many voters the cluster can miss."""
+    """Return all nodes or the named node, and the number of voters that may fail."""
     members = client.call(MEMBERS, {})["members"]
-    by_name = {one["name"]: one for one in members}
+    by_name = {member["name"]: member for member in members}
     nodes = client.call(LIST, {})["nodes"]
-    nodes = [dict(one, member=by_name.get(one["name"])) for one in nodes if name in (None, one["name"])]
+    nodes = [dict(node, member=by_name.get(node["name"])) for node in nodes if name in (None, node["name"])]
     return {
         "changed": False,
         "nodes": nodes,
@@ -53,14 +53,14 @@ def _seen(client, name):
 
 
 def spare_voters(members):
-    """How many more voters can fail before the cluster loses its majority."""
-    voters = [one for one in members if one["votes"]]
-    away = sum(one["state"] != "ready" for one in voters)
+    """Return how many more voters can fail without the cluster losing quorum."""
+    voters = [member for member in members if member["votes"]]
+    away = sum(voter["state"] != "ready" for voter in voters)
     return max(0, (len(voters) - 1) // 2 - away)
 
 
 def _missing(client, result, can_miss):
-    """What is still to come, in words; empty where nothing is."""
+    """Describe the first unmet wait condition, or return an empty string."""
     health = client.call(HEALTH, {})
     if not health["healthy"]:
         return "the daemon does not serve yet: " + health["message"]
@@ -79,7 +79,7 @@ def _missing(client, result, can_miss):
 def _why_not_ready(member):
     if member is None:
         return "is no member of the cluster"
-    # What an agent has of the log is known to the member that it follows alone.
+    # Only the member that an agent follows knows the agent's log position.
     if member["state"] == "ready" or (member["state"] == "unknown" and member["role"] == "agent"):
         return ""
     words = {

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Operations: listed, and waited for."""
+"""Lists, cancels, resolves and waits for operations."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 WAIT_MARGIN_SECONDS = 10.0
-"""The daemon ends a wait itself; this is how much longer the client listens."""
+"""Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
 LIST, GET = "OperationService/ListOperations", "OperationService/GetOperation"
 ENDED = ("completed", "failed", "cancelled")
 
 
 def info(client, params):
-    """The operations that match all the filters given, over where that is waited for.
+    """Return the operations that match all given filters, after they end if `wait` is set.
 
-    :raises ApiError: deadline_exceeded where one is not over in time.
+    :raises ApiError: deadline_exceeded if an operation does not end in time.
     """
     if params["id"]:
         found = [client.call(GET, {"id": params["id"]})["operation"]]
@@ -34,13 +34,16 @@ def info(client, params):
         found = client.call(LIST, request)["operations"]
     if params["wait"]:
         end = time.monotonic() + params["wait_timeout"]
-        found = [wait_for(client, one, end) for one in found]
+        found = [wait_for(client, operation, end) for operation in found]
     count = "1 operation" if len(found) == 1 else "{0} operations".format(len(found))
     return {"changed": False, "operations": found, "msg": count}
 
 
 def wait(client, params, check_mode):
-    """The result of waiting for one operation. :raises ApiError: unless it completes in time."""
+    """Wait for an operation and return the task result.
+
+    :raises ApiError: unless the operation completes in time.
+    """
     if check_mode and not params["id"]:
         return {"changed": False, "operation": None, "msg": "the operation is only planned"}
     found = client.call(GET, {"id": params["id"]})["operation"]
@@ -50,7 +53,10 @@ def wait(client, params, check_mode):
 
 
 def ensure(client, params, check_mode):
-    """Cancel or resolve an operation that is not over. :raises ApiError: as the API does."""
+    """Cancel or resolve an unfinished operation.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     operation = client.call(GET, {"id": params["id"]})["operation"]
     subject = "operation " + operation["id"]
     if operation["state"] in ENDED:
@@ -75,14 +81,17 @@ def ensure(client, params, check_mode):
 
 
 def completed(client, operation, seconds):
-    """The operation once it has completed. :raises ApiError: otherwise, with it in `partial`."""
+    """Wait for the operation to complete, and return it.
+
+    :raises ApiError: if it does not complete, with the operation in `partial`.
+    """
     try:
         operation = wait_for(client, operation, time.monotonic() + seconds)
         if operation["state"] != "completed":
             ended = "failed" if operation["state"] == "failed" else "was cancelled"
             words = ["operation {0} {1}".format(operation["id"], ended), operation["message"]]
             raise ApiError("failed_precondition", ": ".join(filter(None, words)))
-        if any(step["state"] == "failed" for step in operation["steps"]):  # a balancing completes even so
+        if any(step["state"] == "failed" for step in operation["steps"]):  # a rebalance completes despite failed steps
             message = "operation {id} could not move every VM: {message}".format(**operation)
             raise ApiError("failed_precondition", message)
     except ApiError as error:
@@ -91,15 +100,15 @@ def completed(client, operation, seconds):
 
 
 def several(client):
-    """The operation with several VMs that is under way; None where there is none."""
+    """Return the running multi-VM operation, or None."""
     found = client.call(LIST, {"running": True})["operations"]
-    return next((one for one in found if one["kind"] != "migrate_vm"), None)
+    return next((operation for operation in found if operation["kind"] != "migrate_vm"), None)
 
 
 def wait_for(client, operation, end):
-    """The operation when it is over. `end` is a time of the monotonic clock.
+    """Wait for the operation to end, and return it. `end` is a deadline on the monotonic clock.
 
-    :raises ApiError: deadline_exceeded where it is not by then.
+    :raises ApiError: deadline_exceeded if the operation is still running at the deadline.
     """
     if operation["state"] in ENDED:
         return operation
@@ -109,5 +118,5 @@ def wait_for(client, operation, end):
 
 
 def took(operation):
-    """Seconds from its begin to when it came into its state."""
+    """Return the seconds from the operation's creation to its last state change."""
     return (operation["since_ms"] - operation["created_at_ms"]) / 1000

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""The names of API fields, translated to the options that set them."""
+"""Translates API field names to the options that set them."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ _OPTIONS = {
     "wait_seconds": "wait_timeout",
 }
 _PLAIN_WORDS = {"conditions": "wait_for", "pins": "pinned", "prefetch": "prefetched"}
-"""Translated only as a field: in a message they may be ordinary words."""
+"""Translated only as a field name, because in a message these may be ordinary words."""
 _IN_TEXT = re.compile(r"(?<!\S)(?:spec\.)?({0})\b".format("|".join(_OPTIONS)))
 
 
 def option_of(field: str) -> str:
-    """``disks[0].size`` for ``spec.disks[0].size_mib``."""
+    """Return the option for an API field, such as ``disks[0].size`` for ``spec.disks[0].size_mib``."""
     field = _PARENT.sub("", field)
     if "labels." in field or field.startswith("metadata."):  # the rest is the user's own key
         return field
@@ -43,5 +43,5 @@ def option_of(field: str) -> str:
 
 
 def with_options(message: str) -> str:
-    """A message of the API with option names in place of field names."""
+    """Replace field names with option names in an API message."""
     return _IN_TEXT.sub(lambda found: _OPTIONS[found[1]], message)

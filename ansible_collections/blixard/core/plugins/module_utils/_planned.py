@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""The VM that check mode returns when the cluster cannot plan it, as when its image is missing."""
+"""Builds the VM that check mode returns when the cluster cannot plan it, for example if its image is missing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ansible_collections.blixard.core.plugins.module_utils._change import diff
 
 
 def outline(request: dict, fields: Iterable[str]) -> dict:
-    """A VM with the keys of a real one, from an ApplyVm request. Unknown `fields` of its spec are None."""
+    """Return a VM with the keys of a real VM, from an ApplyVm request. Unknown `fields` of its spec are None."""
     spec = {**dict.fromkeys(fields), "labels": {}, "nics": [], "disks": [], **request["spec"]}
     home = request.get("on_node", "").strip("*")
     return {
@@ -47,7 +47,7 @@ def outline(request: dict, fields: Iterable[str]) -> dict:
 
 
 def requested_changes(request: dict, vm: dict | None) -> dict:
-    """A diff of the values that an ApplyVm request sets. `vm` is the existing VM, if there is one."""
+    """Return a diff of the values that an ApplyVm request sets. `vm` is the existing VM, or None."""
     after = dict(request["spec"])
     options = ("tenant", "on_node", "clone_of", "from_snapshot", "new_name", "new_tenant")
     after.update({key.replace("on_node", "node"): request[key] for key in options if request.get(key)})

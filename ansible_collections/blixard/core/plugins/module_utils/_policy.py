@@ -12,10 +12,13 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: as the API does."""
+    """Set or remove the policy and return the task result.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     name = params["name"]
     policies = client.call("PolicyService/ListPolicies", {})["policies"]
-    policy = next((one for one in policies if one["name"] == name), None)
+    policy = next((candidate for candidate in policies if candidate["name"] == name), None)
     if policy and policy["built_in"]:
         raise ApiError("invalid_argument", f"{name} is built in and cannot be changed", field="name")
     text = (params["text"] or "") if params["state"] == "present" else None
@@ -36,7 +39,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def info(client: Client, params: dict) -> dict:
-    """All policies, or the policy with the given name."""
+    """Return all policies, or the named policy."""
     policies = client.call("PolicyService/ListPolicies", {})["policies"]
     policies = [policy for policy in policies if params["name"] in (None, policy["name"])]
     count = "1 policy" if len(policies) == 1 else f"{len(policies)} policies"

@@ -18,7 +18,10 @@ BACKUP_FIELDS = {"backups": "backups", "backup_size": "backup_mib"}
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: as the API does."""
+    """Set or remove the quota and return the task result.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     tenant = {"tenant": params["tenant"]}
     quota = client.call("QuotaService/GetTenantQuota", tenant)["quota"]
     if "own" not in quota:
@@ -45,7 +48,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def info(client: Client, params: dict) -> dict:
-    """The quota that applies to one tenant, or all quotas that the caller may see."""
+    """Return the quota that applies to one tenant, or all quotas that the caller may see."""
     if params["tenant"]:
         quotas = [client.call("QuotaService/GetTenantQuota", {"tenant": params["tenant"]})["quota"]]
     else:

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""VMs of a failed node, started from their copies."""
+"""Fails over the VMs of a failed node to their replicas."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from ansible_collections.blixard.core.plugins.module_utils._text import counted
 from ansible_collections.blixard.core.plugins.module_utils._vm import wait_until
 
 DECISION_SECONDS = 120.0
-"""A host that has only just failed is asked first, and then has to be silent for a while."""
+"""Call timeout. The cluster first probes a recently failed host, which must then stay unreachable for a while."""
 
 
 def ensure(client, params, check_mode):
-    """Have one VM, or all VMs, be off the node that has failed; returns the task's result.
+    """Fail over one VM or all VMs of the failed node, and return the task result.
 
-    :raises ApiError: with `partial` set to the result so far once a VM has its new node.
+    :raises ApiError: with the result so far in `partial` once a VM has its new node.
     """
     if params["all"]:
         return _recover_all(client, params, check_mode)
@@ -34,7 +34,7 @@ def ensure(client, params, check_mode):
 
 
 def _recover_all(client, params, check_mode):
-    """Fails all VMs over before it waits for any, so that they boot in parallel."""
+    """Fail over all VMs before waiting for any, so that they boot in parallel."""
     node, results, errors = params["from_node"], {}, {}
     for name in _names_on(client, node):
         try:
@@ -91,7 +91,7 @@ def _recover(client, params, check_mode):
 
 
 def _wait(client, params, result, check_mode):
-    """Updates the VM in `result` once it runs, or is stopped, on its new node."""
+    """Wait until the VM is running or stopped on its new node, and update `result`."""
     how = result["recovery"]
     under_way = result["changed"] or result["vm"]["status"]["state"] == "creating"
     if how and under_way and params["wait"] and not check_mode:

@@ -21,9 +21,9 @@ _QUERY = re.compile(r"://[^?#]*(?P<text>[?#].+)", re.DOTALL)
 
 
 def url_secrets(params: Mapping) -> list[str]:
-    """The credentials, queries and fragments of the URLs among a task's options, the longest first.
+    """Return the credentials, queries and fragments of the URLs in a task's options, longest first.
 
-    Each includes its delimiter, so that a short text does not match unrelated values.
+    Each secret includes its delimiter, so that a short text does not match unrelated values.
     """
     found = []
     for option in _OPTIONS:
@@ -41,7 +41,7 @@ def url_secrets(params: Mapping) -> list[str]:
 
 
 def without_secrets(value, secrets):
-    """A copy with each secret in a text replaced."""
+    """Return a copy of `value` with the secrets masked in every string."""
     if isinstance(value, dict):
         return {key: without_secrets(inner, secrets) for key, inner in value.items()}
     if isinstance(value, (list, tuple)):

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Snapshots of VMs: taken, deleted, gone back to, and waited for."""
+"""Creates, deletes and reverts to VM snapshots, and waits for the result."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import time
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 WAIT_MARGIN_SECONDS = 10.0
-"""The daemon ends a wait itself; this is how much longer the client listens."""
+"""Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
 CREATE, DELETE = "VmService/CreateVmSnapshot", "VmService/DeleteVmSnapshot"
 REVERT, LIST = "VmService/RevertVmSnapshot", "VmService/ListVmSnapshots"
@@ -20,11 +20,11 @@ WAIT = "VmService/WaitVmSnapshot"
 
 
 def ensure(client, params, check_mode):
-    """Bring one snapshot, or its VM, to `params`; returns the task's result.
+    """Create, delete or revert to a snapshot, and return the task result.
 
-    In check mode the daemon judges the same call as a dry run.
+    In check mode the daemon validates the same call as a dry run.
 
-    :raises ApiError: with `partial` set to the result so far once something was ordered.
+    :raises ApiError: with the result so far in `partial` once a change was requested.
     """
     began = time.monotonic()
     steps = {"present": _present, "absent": _absent, "reverted": _reverted}
@@ -57,14 +57,14 @@ def ensure(client, params, check_mode):
 
 
 def _look(client, params):
-    """The snapshot as it is listed; None where it or, for state=absent, its VM is not there."""
+    """Return the snapshot, or None if it does not exist. With state=absent, a missing VM also gives None."""
     try:
         listed = client.call(LIST, {"name": params["name"]})["snapshots"]
     except ApiError as error:
         if error.code == "not_found" and params["state"] == "absent":
             return None
         raise
-    return next((one for one in listed if one["name"] == params["snapshot"]), None)
+    return next((snapshot for snapshot in listed if snapshot["name"] == params["snapshot"]), None)
 
 
 def _present(client, params, found, check_mode):
@@ -91,7 +91,7 @@ def _absent(client, params, found, check_mode):
     except ApiError as error:
         if error.code != "not_found":
             raise
-        return _unchanged(None), _texts("", "")  # somebody else was faster
+        return _unchanged(None), _texts("", "")  # deleted concurrently
     return reply, _texts(_yaml(found), "")
 
 
@@ -117,7 +117,7 @@ def _wait(client, params):
         return client.call(WAIT, request, timeout=params["wait_timeout"] + WAIT_MARGIN_SECONDS)
     except ApiError as error:
         if error.code == "not_found" and params["state"] == "absent":
-            return {"snapshot": None, "vm": None}  # it went with its VM
+            return {"snapshot": None, "vm": None}  # the snapshot was deleted with its VM
         raise
 
 
@@ -145,7 +145,7 @@ def _header(params):
 
 
 def _yaml(snapshot):
-    """The declared part of a snapshot as YAML; every JSON text is one YAML scalar."""
+    """Format the declared fields of a snapshot as YAML. JSON values are valid YAML."""
     return _lines({key: snapshot[key] for key in ("name", "description")})
 
 

@@ -15,9 +15,9 @@ from ansible_collections.blixard.core.plugins.module_utils._text import counted,
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The result of blixard_vm_snapshot: first its `state`, then the rules of `keep`.
+    """Apply the `state` of blixard_vm_snapshot, then the rules of `keep`, and return the task result.
 
-    :raises ApiError: with `partial` set to the result so far.
+    :raises ApiError: with the result so far in `partial`.
     """
     if params["keep"] is None:
         return dict(_snapshot.ensure(client, params, check_mode), pruned=[])
@@ -45,13 +45,13 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def expired(snapshots: list[dict], last: int, within_ms: int, now_ms: int) -> list[str]:
-    """The names of the snapshots that neither rule keeps. `snapshots` is ordered from oldest to newest."""
+    """Return the names of the snapshots that neither rule keeps. `snapshots` is ordered from oldest to newest."""
     older = snapshots[: max(0, len(snapshots) - last)]
     return [old["name"] for old in older if not within_ms or now_ms - old["created_at_ms"] > within_ms]
 
 
 def _rules(params: dict) -> tuple[int, int]:
-    """The count and the age in milliseconds. 0 means that the rule is not set."""
+    """Return the count and the age in milliseconds to keep. 0 means that the rule is not set."""
     keep = params["keep"]
     if params["state"] not in ("present", "pruned"):
         raise ApiError("invalid_argument", "requires state=present or state=pruned", field="keep")
@@ -70,7 +70,7 @@ def _rules(params: dict) -> tuple[int, int]:
 
 
 def _candidates(client: Client, params: dict, result: dict, check_mode: bool) -> tuple[list[str], list[dict]]:
-    """The complete snapshots that the rules cover, oldest first: their names before the task, and themselves now."""
+    """Return the complete snapshots that the rules cover, oldest first: names before the task, and current records."""
     try:
         listed = client.call(_snapshot.LIST, {"name": params["name"]})["snapshots"]
     except ApiError as error:

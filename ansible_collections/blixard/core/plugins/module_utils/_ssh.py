@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""HTTP to a Unix socket of another host, through the command ssh and its configuration."""
+"""HTTP to a Unix socket on another host, through the ssh command and its configuration."""
 
 from __future__ import annotations
 
@@ -19,24 +19,27 @@ from ansible_collections.blixard.core.plugins.module_utils._relay import Greetin
 
 LOGIN_SECONDS = 30.0
 _OPTIONS = {
-    "BatchMode": "yes",  # nobody is there to type a password
-    "StrictHostKeyChecking": "yes",  # a host is known, or refused
+    "BatchMode": "yes",  # no user is present to type a password
+    "StrictHostKeyChecking": "yes",  # reject unknown hosts
     "ClearAllForwardings": "yes",
-    "ServerAliveInterval": "15",  # a host that has vanished is noticed
+    "ServerAliveInterval": "15",  # detect a dead host
     "ServerAliveCountMax": "2",
 }
 _CLOSED_DOORS = ("Permission denied", "Host key verification failed", "authentication failures")
 
 
 class SshConnection(http.client.HTTPConnection):
-    """A connection whose bytes a process of ssh carries; it ends when the socket is closed."""
+    """A connection tunneled through an ssh process, which exits when the socket is closed."""
 
     def __init__(self, endpoint, timeout):
         super().__init__("localhost", timeout=timeout)
         self._endpoint = endpoint
 
     def connect(self):
-        """Log in and open the socket there. :raises ApiError: why that is not possible."""
+        """Log in and open the remote socket.
+
+        :raises ApiError: if either step fails.
+        """
         endpoint = self._endpoint
         arguments = ["ssh", "-T", "-o", "ConnectTimeout={0:.0f}".format(LOGIN_SECONDS)]
         for option in _OPTIONS.items():
@@ -45,11 +48,11 @@ class SshConnection(http.client.HTTPConnection):
         arguments += ["-p", str(endpoint.port)] if endpoint.port else []
         arguments += ["--", endpoint.host, command(endpoint.path)]
         near, far = socket.socketpair()
-        with tempfile.TemporaryFile() as said:
+        with tempfile.TemporaryFile() as stderr_file:
             try:
                 with far:
                     process = subprocess.Popen(
-                        arguments, stdin=far.fileno(), stdout=far.fileno(), stderr=said
+                        arguments, stdin=far.fileno(), stdout=far.fileno(), stderr=stderr_file
                     )
                 threading.Thread(target=process.wait, daemon=True).start()
                 near.settimeout(LOGIN_SECONDS)
@@ -66,8 +69,8 @@ class SshConnection(http.client.HTTPConnection):
                 ) from error
             except (ValueError, OSError) as error:
                 near.close()
-                said.seek(0)
-                raise _failed(endpoint, said.read().decode("utf-8", "replace"), error) from error
+                stderr_file.seek(0)
+                raise _failed(endpoint, stderr_file.read().decode("utf-8", "replace"), error) from error
             except BaseException:
                 near.close()
                 raise
@@ -76,7 +79,7 @@ class SshConnection(http.client.HTTPConnection):
 
 
 def _greeted(near):
-    """The errno that the far side starts with, 0 for a socket that is open."""
+    """Read the relay's greeting and return its errno, which is 0 if the remote socket is open."""
     greeting, number = Greeting(), None
     while number is None:
         number = greeting.feed(near.recv(1))
@@ -84,7 +87,7 @@ def _greeted(near):
 
 
 def _closed(endpoint, number):
-    """The ApiError of a far socket that does not open."""
+    """Return the ApiError for a remote socket that cannot be opened."""
     if number in (errno.EACCES, errno.EPERM):
         message = "{0}: the user there may not open {1}: add it to group blixard".format(
             endpoint.text, endpoint.path
@@ -99,7 +102,7 @@ def _closed(endpoint, number):
 
 
 def _failed(endpoint, said, error):
-    """The ApiError of an ssh that ended before the far side greeted, by what it wrote."""
+    """Return the ApiError for an ssh process that exited before the greeting, based on its stderr."""
     lines = [line.strip() for line in said.splitlines() if line.strip()]
     if not lines:
         return lost(error, endpoint.text)

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Small conversions between what people write or read and what the API carries."""
+"""Converts between human-readable values and API values."""
 
 from __future__ import annotations
 
@@ -17,22 +17,28 @@ LINE_CHARS = 100
 
 
 def mib(field, text):
-    """A number of MiB, or a text such as ``2GiB``, in MiB. :raises ApiError: otherwise."""
+    """Parse a number of MiB, or a size such as ``2GiB``, to MiB.
+
+    :raises ApiError: if the text is invalid.
+    """
     return _read(_spelling.size, field, text)
 
 
 def mib_per_second(field, text):
-    """As `mib`, with or without ``/s``."""
+    """Like `mib`, with an optional ``/s`` suffix."""
     return _read(_spelling.rate, field, text)
 
 
 def seconds(field, text):
-    """A number of seconds, or a text such as ``1h 30m``, in seconds. :raises ApiError: otherwise."""
+    """Parse a number of seconds, or a duration such as ``1h 30m``, to seconds.
+
+    :raises ApiError: if the text is invalid.
+    """
     return _read(_spelling.duration, field, text)
 
 
 def exact_seconds(field, text):
-    """As `seconds`, where parts of a second count too."""
+    """Like `seconds`, but keep fractions of a second."""
     return float(_read(_spelling.exact_duration, field, text))
 
 
@@ -44,14 +50,14 @@ def _read(read, field, text):
 
 
 def counted(number, noun):
-    """``1 node``, ``3 nodes``."""
+    """Format a count, such as ``1 node`` or ``3 nodes``."""
     return "{0} {1}{2}".format(number, noun, "" if number == 1 else "s")
 
 
 def text_map(field, value):
-    """`value` with its numbers as texts; YAML reads ``tier: 1`` as a number.
+    """Return the mapping with numbers converted to strings. YAML reads ``tier: 1`` as a number.
 
-    :raises ApiError: for a value that has no one spelling (a list, a mapping, a boolean).
+    :raises ApiError: for a value without a unique string form (a list, a mapping, a boolean).
     """
     result = {}
     for key, item in (value or {}).items():
@@ -63,20 +69,20 @@ def text_map(field, value):
 
 
 def brief_line(text):
-    """A console line without terminal controls, cut to fit a report."""
+    """Strip terminal control codes from a console line and truncate it for a report."""
     line = _CONTROLS.sub(" ", _ESCAPES.sub("", text)).strip()
     return line if len(line) <= LINE_CHARS else line[: LINE_CHARS - 1] + "…"
 
 
 def megabytes(size):
-    """``13.2 MB`` for 13 200 000 bytes, ``4.1 kB`` for 4100: decimal units."""
+    """Format bytes in decimal units: ``13.2 MB`` for 13 200 000, ``4.1 kB`` for 4100."""
     if size < 100000:
         return "{0:.1f} kB".format(size / 1e3)
     return "{0:.1f} MB".format(size / 1e6)
 
 
 def binary_size(size):
-    """``1.2 GiB`` for 1 288 490 189 bytes, ``300.0 MiB`` for 314 572 800: as memory is counted."""
+    """Format bytes in binary units: ``1.2 GiB`` for 1 288 490 189, ``300.0 MiB`` for 314 572 800."""
     amount, units = size / 1024, ["KiB", "MiB", "GiB", "TiB"]
     while amount >= 1024 and len(units) > 1:
         amount /= 1024

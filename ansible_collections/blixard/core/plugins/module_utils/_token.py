@@ -21,7 +21,10 @@ _RIGHTS = ("role", "tenants", "delegated")
 
 
 def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict:
-    """The task's result; `no_log` is the task's keyword. :raises ApiError: as the API does."""
+    """Create, replace or revoke the token and return the task result. `no_log` is the task's keyword.
+
+    :raises ApiError: if an option is invalid or an API call fails.
+    """
     old = _active(client, params["name"])
     if params["state"] == "absent":
         if old and not check_mode:
@@ -40,14 +43,14 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
     if not params["dest"]:
         new, secret = _create(client, request, old)
         return dict(_result(params, old, new, check_mode), secret=secret)
-    with replacing(params["dest"]) as file:  # first, so that no token is made whose secret is lost
+    with replacing(params["dest"]) as file:  # open the file first, so that a new token's secret cannot be lost
         new, secret = _create(client, request, old)
         file.write(f"{secret}\n".encode())
     return _result(params, old, new, check_mode)
 
 
 def info(client: Client, params: dict) -> dict:
-    """The tokens that match the options, each with the key `active`."""
+    """Return the tokens that match the options, each with the key `active`."""
     now_ms = client.call(HEALTH, {})["now_ms"]  # the cluster's clock decides what has expired
     tokens = [
         dict(token, active=not token["revoked"] and not 0 < token["expires_at_ms"] <= now_ms)
@@ -66,14 +69,17 @@ def _active(client: Client, name: str) -> dict | None:
 
 
 def _wanted(params: dict, old: dict | None) -> dict:
-    """A replacement keeps what the task does not set, so it never gains tenants by accident."""
+    """Return the desired token. A replacement keeps unset options, so it never gains tenants by accident."""
     base = old or {"role": None, "tenants": [], "delegated": False}
     rights = {key: base[key] if params[key] is None else params[key] for key in _RIGHTS}
     return dict(rights, name=params["name"], tenants=sorted(set(rights["tenants"])))
 
 
 def _must_replace(params: dict, old: dict, wanted: dict) -> bool:
-    """:raises ApiError: if the token differs and may not be replaced."""
+    """Return whether to replace the token.
+
+    :raises ApiError: if the token differs and may not be replaced.
+    """
     prefix = f"blx_{old['id']}_"
     reasons = [f"it has {key} {old[key]}" for key in _RIGHTS if old[key] != wanted[key]]
     if params["dest"] and not _begins_with(params["dest"], prefix.encode()):
@@ -100,13 +106,13 @@ def _begins_with(path: str, prefix: bytes) -> bool:
 
 
 def _create(client: Client, request: dict, old: dict | None) -> tuple[dict, str]:
-    """The new token, and the text that its holder presents."""
+    """Create a token. Return its record and the bearer string that clients present."""
     secret = secrets.token_urlsafe(32)
     request = dict(request, id=secrets.token_hex(6), secret_sha256=hashlib.sha256(secret.encode()).hexdigest())
     try:
         reply = client.call(CREATE, request)
     except ApiError as error:
-        # Revoke only when the name is the obstacle: an invalid request must not cost the old token.
+        # Revoke only on a name conflict, so that an invalid request does not destroy the old token.
         if not old or (error.code, error.field) != ("already_exists", "name"):
             raise
         client.call(REVOKE, {"id": old["id"]})
@@ -124,7 +130,7 @@ def _result(params: dict, old: dict | None, new: dict | None, check_mode: bool, 
 
 
 def _shown(token: dict, planned_ttl: int = 0) -> dict:
-    """A token as the diff shows it. In check mode a new token has no id and no times yet."""
+    """Return the token's fields for the diff. In check mode a new token has no ID and no times yet."""
     ttl = (token["expires_at_ms"] - token["created_at_ms"]) // 1000 if token["expires_at_ms"] else planned_ttl
     size, unit = next(pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if ttl % pair[0] == 0)
     return {

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""VMs: what the options ask for, in as few calls as that takes."""
+"""Applies the options of blixard_vm with as few API calls as possible, and lists VMs."""
 
 from __future__ import annotations
 
@@ -79,16 +79,15 @@ IMPOSSIBLE = {
 
 APPLY_ATTEMPTS = 3
 WAIT_MARGIN_SECONDS = 10.0
-"""The daemon ends a wait itself; this is how much longer the client listens."""
+"""Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
 
 def ensure(client, params, check_mode):
-    """Bring one VM to `params`; returns the task's result.
+    """Make one VM match `params` and return the task result.
 
-    The daemon compares, decides and describes the change; nothing is judged here but whether
-    there is something left to wait for.
+    The daemon compares the states and describes the change. This function decides only whether to wait.
 
-    :raises ApiError: with `partial` set to the result so far once something was applied.
+    :raises ApiError: with the result so far in `partial` once a change was applied.
     """
     params = dict(params, state=STATE_ALIASES.get(params["state"], params["state"]))
     name, state = params["name"], params["state"]
@@ -101,7 +100,7 @@ def ensure(client, params, check_mode):
         if not check_mode:
             raise
         if error.field == "spec.image" and params["image"] is None:
-            error.code = "not_found"  # the VM itself, which only an image could make
+            error.code = "not_found"  # the VM does not exist, and creating it needs an image
         foreseen = error.foreseen(name)
         changes = requested_changes(request, find(client, name))
         return {**_result(name, _UNKNOWN), **foreseen, **_planned(request, _UNKNOWN), "diff": changes}
@@ -133,18 +132,18 @@ def ensure(client, params, check_mode):
 
 
 def _planned(request, reply):
-    """Check mode's result for a new VM. Daemons before 0.9.0 return no planned VM."""
+    """Return the check mode result for a new VM. Daemons before 0.9.0 return no planned VM."""
     vm = reply.get("planned") or outline(request, SPEC_FIELDS.values())
     return {"vm": vm, "node": vm["node"]}
 
 
 def _wait_detached(client, params, result):
-    """Wait until removed volumes are free, so that the next task can delete or attach them.
+    """Wait until removed volumes are detached, so that the next task can delete or attach them.
 
-    A guest may keep a volume until a later task stops it, so that is a warning and no failure.
+    A guest may hold a volume until a later task stops the guest, so a timeout is only a warning.
     """
     if result["vm"]["status"]["state"] in ("paused", "failed"):
-        params = dict(params, wait_timeout=0.1)  # such a guest releases nothing
+        params = dict(params, wait_timeout=0.1)  # a paused or failed guest releases nothing
     try:
         waited = _wait(client, dict(params, wait_for_console=None), ["detached"])
     except ApiError as error:
@@ -157,9 +156,9 @@ def _wait_detached(client, params, result):
 
 
 def with_agent(client, params, check_mode):
-    """Wait for the agent of a VM that is on. In check mode, returns warnings if it cannot be asked.
+    """Wait for the guest agent of a running VM. In check mode, return a warning if the VM is not running.
 
-    :raises ApiError: deadline_exceeded. Other problems are left to the call that needs the agent.
+    :raises ApiError: deadline_exceeded. Other problems are left to the call that needs the guest agent.
     """
     name = params["name"]
     vms = _one(client, name)
@@ -172,7 +171,7 @@ def with_agent(client, params, check_mode):
 
 
 def info(client, params):
-    """The VMs that match all the filters given."""
+    """Return the VMs that match all given filters."""
     labels = text_map("labels", params["labels"])
     tenant = params.get("tenant")
     if params["name"]:
@@ -190,12 +189,15 @@ def info(client, params):
 
 
 def find(client, name):
-    """The VM of that name, or None."""
+    """Return the named VM, or None."""
     return next(iter(_one(client, name)), None)
 
 
 def wait_until(client, params, condition):
-    """The VM `name` once it meets the condition. :raises ApiError: after `wait_timeout`."""
+    """Wait until the VM meets the condition, and return the VM.
+
+    :raises ApiError: after `wait_timeout`.
+    """
     return _wait(client, dict(params, wait_for_console=None), [condition])["vm"]
 
 
@@ -210,7 +212,7 @@ def _one(client, name):
 
 
 def _conditions(params):
-    """What to wait for, in the words of the API, without doubles."""
+    """Return the API conditions to wait for, without duplicates."""
     state, text = params["state"], params["wait_for_console"]
     asked = list(params["wait_for"] or [])
     if not params["wait"] and (asked or text):
@@ -230,7 +232,7 @@ def _conditions(params):
 
 def _request(params, check_mode):
     spec, mask = {"name": params["name"]}, []
-    # The specification of a VM that is to go away says nothing.
+    # The specification is ignored for a VM that is to be deleted.
     for option, field in SPEC_FIELDS.items() if params["state"] != "absent" else ():
         if params[option] is not None:
             spec[field] = _value(option, params[option])
@@ -271,9 +273,9 @@ def _value(option, value):
 
 def _nic(nic):
     found = {"network": nic["network"], "mac": nic["mac"] or ""}
-    if nic["address"]:  # daemons before 0.7.0 do not know it
+    if nic["address"]:  # daemons before 0.7.0 lack this field
         found["address"] = nic["address"]
-    if nic.get("forwards"):  # nor those before 0.9.0 this
+    if nic.get("forwards"):  # daemons before 0.9.0 lack this field
         found["forwards"] = nic["forwards"]
     return found
 
@@ -288,7 +290,7 @@ def _disk(at, disk):
 
 
 def _apply(client, request):
-    """One ApplyVm; again, as a new call, when another writer was faster."""
+    """Call ApplyVm, and retry as a new request after a conflict with another writer."""
     for attempt in range(1, APPLY_ATTEMPTS + 1):
         try:
             return client.call("VmService/ApplyVm", request)
@@ -306,12 +308,12 @@ _UNKNOWN = {
     "actions": [],
     "reboot_required": False,
 }
-"""ApplyVm's reply, as far as it can be known while something is missing."""
+"""Placeholder for the ApplyVm reply when a missing resource prevents the dry run."""
 
 
 def _result(name, reply):
     vm = reply["vm"]
-    # A daemon before 0.6.0 warns of nothing.
+    # Daemons before 0.6.0 return no warnings.
     warnings = {"warnings": reply["warnings"]} if reply.get("warnings") else {}
     result = {
         **warnings,
@@ -332,18 +334,18 @@ def _result(name, reply):
         "nodes": reply.get("nodes", []),
     }
     if result["nodes"]:
-        result["diff"]["prepared"] = "\n".join(_verdict(name, one) for one in result["nodes"])
+        result["diff"]["prepared"] = "\n".join(_verdict(name, candidate) for candidate in result["nodes"])
     return result
 
 
-def _verdict(name, one):
+def _verdict(name, candidate):
     words = {"chosen": "gets {0}", "possible": "could take {0}", "refused": "cannot take {0}"}
-    text = "{0} {1}".format(one["node"], words[one["verdict"]].format(name))
-    return "{0}: {1}".format(text, one["reason"]) if one["reason"] else text
+    text = "{0} {1}".format(candidate["node"], words[candidate["verdict"]].format(name))
+    return "{0}: {1}".format(text, candidate["reason"]) if candidate["reason"] else text
 
 
 def _met(vm, conditions):
-    """Whether the VM as ApplyVm returned it leaves nothing to wait for."""
+    """Return whether the VM, as returned by ApplyVm, already meets all conditions."""
     if vm is None:
         return conditions == ["absent"]
     state = vm["status"]["state"]
@@ -431,7 +433,7 @@ def _message(params, reply, result, check_mode, took):
         return "{0} is already {1}".format(name, "absent" if absent else "as wanted")
     done = _participle(params["state"], reply)
     if check_mode:
-        chosen = [one["node"] for one in result["nodes"] if one["verdict"] == "chosen"]
+        chosen = [candidate["node"] for candidate in result["nodes"] if candidate["verdict"] == "chosen"]
         return " on ".join(["{0} would be {1}".format(name, done), *chosen])
     place = " on {0}".format(result["node"]) if result["node"] else ""
     if not params["wait"]:
@@ -447,7 +449,7 @@ def _message(params, reply, result, check_mode, took):
 
 
 def _participle(state, reply):
-    """What happened, in one or two words, from the first words of the daemon's actions."""
+    """Summarize the daemon's actions as past participles, such as "updated and started"."""
     words = [re.split(r"\W", action, maxsplit=1)[0].lower() for action in reply["actions"]]
     done = [_DONE[word] for word in dict.fromkeys(words) if word in _DONE]
     if "started" in done and "created" in done:

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""The user-data that the options ssh_keys, password, packages and user_data come to."""
+"""Builds cloud-init user-data from the options ssh_keys, password, packages and user_data."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 
 
 def with_user_data(params: dict) -> dict:
-    """The options, with all four in `user_data`. :raises ApiError: naming the option."""
+    """Return the options with all four merged into `user_data`.
+
+    :raises ApiError: naming the invalid option.
+    """
     if params["state"] == "absent":
         return params
     keys = [key for at, text in enumerate(params["ssh_keys"] or ()) for key in keys_of(text, f"ssh_keys[{at}]")]
@@ -28,13 +31,16 @@ def with_user_data(params: dict) -> dict:
 
 
 def keys_of(text: str, field: str) -> list[str]:
-    """The public keys of a text. :raises ApiError: if it has none, or a broken one."""
+    """Parse the public keys in a text.
+
+    :raises ApiError: if the text has no key, or an invalid key.
+    """
     with _naming(field):
         return _public_keys.read(text)
 
 
 def password_hash(password: str, options: dict, field: str = "password") -> str:
-    """The hash for the VM that the options are about, by the name that it is to have."""
+    """Return the password hash for the VM, using the name that the VM has after the task."""
     with _naming(field):
         return _passwords.hashed(password, str(options.get("new_name") or options.get("name")))
 

@@ -22,22 +22,25 @@ FAILURES_SHOWN = 5
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """The task's result. :raises ApiError: if any VM fails, with all results in `partial`."""
+    """Apply the options to all VMs and return the task result.
+
+    :raises ApiError: if any VM fails, with all results in `partial`.
+    """
     selector = text_map("selector", params["selector"])
     _check(params, selector)
     wanted = [_merged(params, item, selector) for item in params["vms"]]
     results = _apply_all(client, params, wanted, selector, check_mode)
     # A VM that failed may be the replacement of one that would be purged.
-    if params["purge"] and not any(one["failed"] for one in results):
+    if params["purge"] and not any(outcome["failed"] for outcome in results):
         try:
             unlisted = _unlisted(client, params, selector)
         except ApiError as error:
             raise error.after(_summary(results, len(wanted), check_mode))
         results += _apply_all(client, params, unlisted, {}, check_mode)
     result = _summary(results, len(wanted), check_mode)
-    failed = [one for one in results if one["failed"]]
+    failed = [outcome for outcome in results if outcome["failed"]]
     if failed:
-        lines = [f"{one['name']}: {one['msg']}" for one in failed[:FAILURES_SHOWN]]
+        lines = [f"{outcome['name']}: {outcome['msg']}" for outcome in failed[:FAILURES_SHOWN]]
         raise ApiError(failed[0]["error"]["code"], "\n".join([result["msg"], *lines])).after(result)
     return result
 
@@ -55,7 +58,7 @@ def _check(params: dict, selector: dict) -> None:
 
 
 def _merged(params: dict, item: dict, selector: dict) -> dict:
-    """The options of blixard_vm for one item."""
+    """Return the blixard_vm options for one item."""
     options = {name: option.get("default") for name, option in VM["argument_spec"].items()}
     options.update(wait=params["wait"], wait_timeout=params["wait_timeout"])
     defaults = params["defaults"] or {}
@@ -74,7 +77,7 @@ def _merged(params: dict, item: dict, selector: dict) -> dict:
 
 
 def _unlisted(client: Client, params: dict, selector: dict) -> list[dict]:
-    """The options that delete each selected VM which the task does not list."""
+    """Return the options that delete each selected VM which the task does not list."""
     request = {"labels": selector, "tenant": (params["defaults"] or {}).get("tenant") or ""}
     names = {vm["spec"]["name"] for vm in client.call("VmService/ListVms", request)["vms"]}
     names -= {item["name"] for item in params["vms"]}
@@ -82,7 +85,7 @@ def _unlisted(client: Client, params: dict, selector: dict) -> list[dict]:
 
 
 def _apply_all(client: Client, params: dict, wanted: list[dict], selector: dict, check_mode: bool) -> list[dict]:
-    """A result for each VM, in order."""
+    """Apply each VM's options concurrently and return the results in order."""
     skipped = {"changed": False, "failed": False, "skipped": True, "msg": "skipped after a failure"}
     results = [dict(skipped, name=options["name"]) for options in wanted]
     waiting = deque(enumerate(wanted))
@@ -145,21 +148,21 @@ def _apply(client: Client, options: dict, selector: dict, check_mode: bool) -> d
 
 
 def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:
-    """The task's result. Diffs and warnings move there from the VMs' results, for Ansible to show."""
+    """Return the task result. Diffs and warnings move up from the per-VM results so that Ansible shows them."""
     diffs, warnings, counts = [], [], Counter()
-    for at, one in enumerate(results):
-        diff = one.pop("diff", None)
+    for at, vm_result in enumerate(results):
+        diff = vm_result.pop("diff", None)
         if diff and "prepared" in diff:
             diff["prepared"] += "\n"  # or the next VM's diff would begin on the same line
-        diffs += [diff] if diff and one["changed"] else []
-        name = one["name"]
-        warnings += [text if text.startswith(name) else f"{name}: {text}" for text in one.pop("warnings", ())]
-        outcome = next((word for word in ("failed", "skipped", "changed") if one[word]), "unchanged")
+        diffs += [diff] if diff and vm_result["changed"] else []
+        name = vm_result["name"]
+        warnings += [text if text.startswith(name) else f"{name}: {text}" for text in vm_result.pop("warnings", ())]
+        outcome = next((word for word in ("failed", "skipped", "changed") if vm_result[word]), "unchanged")
         if outcome == "changed":
             outcome = ("would be " if check_mode else "") + ("changed" if at < listed else "purged")
         counts[outcome] += 1
     return {
-        "changed": any(one["changed"] for one in results),
+        "changed": any(vm_result["changed"] for vm_result in results),
         "vms": results[:listed],
         "purged": results[listed:],
         "diff": diffs,

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Volumes: made, grown and deleted in as few calls as that takes."""
+"""Creates, grows and deletes volumes with as few API calls as possible."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
 
 WAIT_MARGIN_SECONDS = 10.0
-"""The daemon ends a wait itself; this is how much longer the client listens."""
+"""Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
 _DONE = {"create": "created", "grow": "grown", "delete": "deleted"}
 
 
 def info(client, params):
-    """The volumes that match all the filters given."""
+    """Return the volumes that match all given filters."""
     request = {option: params[option] or "" for option in ("node", "vm", "tenant")}
     found = client.call("VolumeService/ListVolumes", request)["volumes"]
     found = [volume for volume in found if params["name"] in (None, volume["name"])]
@@ -24,11 +24,11 @@ def info(client, params):
 
 
 def ensure(client, params, check_mode):
-    """Bring one volume to `params`; returns the task's result.
+    """Make one volume match `params` and return the task result.
 
-    The daemon compares, decides and describes the change.
+    The daemon compares the states and describes the change.
 
-    :raises ApiError: with `partial` set to the result so far once something was applied.
+    :raises ApiError: with the result so far in `partial` once a change was applied.
     """
     absent = params["state"] == "absent"
     request = {"name": params["name"], "absent": absent, "dry_run": check_mode}
@@ -48,7 +48,7 @@ def ensure(client, params, check_mode):
 
 
 def _settled(client, params):
-    """The volume once its node has done what was asked; None when it is gone."""
+    """Wait until the node has applied the change. Return the volume, or None if it was deleted."""
     request = {"name": params["name"], "wait_seconds": params["wait_timeout"]}
     try:
         volume = client.call(

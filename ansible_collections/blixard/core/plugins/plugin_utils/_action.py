@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""The fast path: the API called from the worker process instead of a module on the target."""
+"""Calls the API from Ansible's worker process, which is faster than running a module on the target."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from ansible_collections.blixard.core.plugins.plugin_utils._texts import as_text
 
 
 class ApiAction(ActionBase):
-    """Base of the action plugins. A subclass has SPEC and `perform`.
+    """Base class of the action plugins. A subclass defines SPEC and `perform`.
 
-    Results are what the module of the same name returns, with the same secrets removed.
+    Results match the results of the module with the same name, with the same secrets removed.
     """
 
     _supports_check_mode = True
@@ -36,22 +36,34 @@ class ApiAction(ActionBase):
 
     SPEC = {}
     SEARCHED_PATHS = ()
-    """Options that name files of the controller, to be looked for as Ansible does."""
+    """Options that name controller files, which are looked up in Ansible's search path."""
 
     def perform(self, client, params):
-        """The task's result. :raises ApiError: as the API does."""
+        """Run the task and return its result.
+
+        :raises ApiError: if an API call fails.
+        """
         raise AssertionError("a subclass defines perform")
 
     def prepared(self, args):
-        """The task's arguments as they may leave the controller. :raises ApiError: in subclasses."""
+        """Return the task's arguments in the form that may leave the controller.
+
+        :raises ApiError: in subclasses.
+        """
         return args
 
     def on_target(self, args, params, task_vars):
-        """The result of the module, run on the target with `args`. :raises ApiError: in subclasses."""
+        """Run the module on the target with `args` and return its result.
+
+        :raises ApiError: in subclasses.
+        """
         return self._execute_module(module_args=args, task_vars=task_vars, wrap_async=self._wraps_async())
 
     def find_file(self, option, path):
-        """The absolute path of a file on the controller. :raises ApiError: if there is none."""
+        """Return the absolute path of a file on the controller.
+
+        :raises ApiError: if the file is not found.
+        """
         try:
             return self._find_needle("files", path)
         except AnsibleError as error:
@@ -60,13 +72,13 @@ class ApiAction(ActionBase):
             raise ApiError("invalid_argument", str(error), field=option) from error
 
     def send_file(self, path):
-        """Copy a file of the controller to the task's directory on the target; its path there."""
+        """Copy a controller file to the task's directory on the target, and return the remote path."""
         shell = self._connection._shell
         directory = shell.tmpdir or self._make_tmp_path()
-        there = shell.join_path(directory, "source")
-        self._transfer_file(path, there)
-        self._fixup_perms2((directory, there))
-        return there
+        remote_path = shell.join_path(directory, "source")
+        self._transfer_file(path, remote_path)
+        self._fixup_perms2((directory, remote_path))
+        return remote_path
 
     def run(self, tmp=None, task_vars=None):
         result = super().run(tmp, task_vars)
@@ -105,15 +117,15 @@ class ApiAction(ActionBase):
         return without_secrets(result, secrets)
 
     def _worded(self, error):
-        """A validation error in the words of Ansible's own modules."""
+        """Format a validation error as Ansible's own modules do."""
         if isinstance(error, UnsupportedError):
             return "Unsupported parameters for ({0}) module: {1}".format(self._task.action, error.msg)
         return error.msg
 
     def _with_environment(self, args):
-        """The task's arguments, with what the task's `environment` adds to them.
+        """Return the task's arguments, with connection options filled in from the task's `environment`.
 
-        A module would find that in its own environment; this process has the controller's.
+        A module would find these variables in its own environment, but this process has the controller's environment.
         """
         args = dict(args)
         environment = {}
@@ -135,11 +147,11 @@ class ApiAction(ActionBase):
             return False
         if self._connection.transport == "local":
             return True
-        # One that is wrong is reported from here too: wherever that is, it stays so.
+        # An invalid endpoint raises here, because it would be just as invalid on the target.
         return all(endpoint.scheme != "unix" for endpoint in read_endpoints(params["endpoint"]))
 
     def _other_user(self):
-        """Whether become asks for rights that this process does not have."""
+        """Return whether become requests privileges that this process does not have."""
         become = self._connection.become
         if become is None:
             return False
@@ -163,7 +175,7 @@ class ApiAction(ActionBase):
 
 
 def _warned(result, warnings):
-    """The result with these warnings before its own."""
+    """Prepend `warnings` to the result's warnings and return the result."""
     warnings = warnings + list(result.pop("warnings", ()))
     if warnings:
         result["warnings"] = warnings
@@ -171,7 +183,7 @@ def _warned(result, warnings):
 
 
 def _shows_invocation(task_vars):
-    """Whether a module would return its arguments: always before ansible-core had a setting."""
+    """Return whether a module would return its arguments. Without the INJECT_INVOCATION setting, modules always do."""
     if "INJECT_INVOCATION" not in C.config.get_configuration_definitions():
         return True
     return C.config.get_config_value("INJECT_INVOCATION", variables=task_vars)

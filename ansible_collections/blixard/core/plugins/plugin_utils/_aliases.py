@@ -11,7 +11,7 @@ from typing import Any
 
 
 def without_aliases(spec: Mapping, args: Any) -> Any:
-    """The arguments with each alias renamed, also in suboptions. `spec` is the `argument_spec`.
+    """Return the arguments with each alias renamed, also in suboptions. `spec` is the `argument_spec`.
 
     :raises ValueError: if an option is given under two names.
     """

@@ -2,9 +2,9 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""How plugins on the controller reach the API.
+"""Builds the API connection options for plugins on the controller.
 
-Nothing of Ansible is imported here: ansible-rulebook may run in a Python that lacks it.
+This module must not import Ansible, because ansible-rulebook may run in a Python without it.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import Any
 from ansible_collections.blixard.core.plugins.module_utils._address import DEFAULT_ENDPOINT
 
 AWAY = ("unavailable", "deadline_exceeded")
-"""The error codes of a cluster that does not answer, as opposed to one that refuses."""
+"""Error codes that mean the cluster is unreachable, as opposed to rejecting the request."""
 
 
 def api_params(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The arguments of `client_for`. An empty option or variable counts as not set."""
+    """Return the arguments for `client_for`. An empty option or variable counts as not set."""
 
     def given(name: str) -> str | None:
         value = options.get(name) or ""
@@ -39,5 +39,5 @@ def api_params(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def expanded(path: str) -> str:
-    """A path with ``~`` and ``$VARIABLE`` replaced, as in the options of modules."""
+    """Expand ``~`` and ``$VARIABLE`` in a path, as module options do."""
     return os.path.expanduser(os.path.expandvars(path))

@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""An empty string, as a template often gives, means that the option is not set."""
+"""Treats an empty string, which templates often produce, as an unset option."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 _EMPTY_IS_A_VALUE = ("cdrom", "content", "description", "network_config", "reason", "user_data")
 _SELECTING = ("name", "version", "tenants", "prefix")
-"""Without these a task would act on other things, or on more."""
+"""Empty values are kept for these options. Dropping them would make a task act on other or more resources."""
 
 
 def without_empty(spec: Mapping, args: Mapping) -> dict:
-    """The arguments without empty strings, also in suboptions. `spec` is the `argument_spec`."""
+    """Return the arguments without empty strings, also in suboptions. `spec` is the `argument_spec`."""
     result = {}
     for name, value in args.items():
         option = spec.get(name)

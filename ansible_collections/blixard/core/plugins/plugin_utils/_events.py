@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""The events that audit records, and differences between two looks at the cluster, stand for. Pure."""
+"""Derives events from audit records and from differences between two polls of the cluster. Does no I/O."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ _RECORD = ("index", "at_ms", "method", "resource", "fields", "principal", "calle
 
 
 def of_record(record: Json) -> Iterator[Json]:
-    """The events of one record of the audit log."""
+    """Yield the events for one audit record."""
     kind, name = record["resource"].partition("/")[::2]
     if record["method"] == "lost":
         yield {"type": "gap", "index": record["index"], "entries": name}
     elif record["code"] == "ok":
         yield {"type": "change", "kind": kind, "name": name, **{key: record[key] for key in _RECORD}}
-        # Of a VM, `fields` can hold what a tenant has typed.
+        # Check the kind, because for a VM `fields` can hold text supplied by a tenant.
         if kind == "image" and "copy=damaged" in record["fields"]:
             yield dict(_disk_failed(record["node"], "image_damaged", record["resource"]), index=record["index"])
 
 
 def of_vms(before: Mapping[str, Json] | None, now: Mapping[str, Json]) -> Iterator[Json]:
-    """What has become of the VMs, which are given by uuid. The first look reports only faults."""
+    """Yield the events between two polls of the VMs, keyed by UUID. The first poll reports only faults."""
     for uuid, vm in now.items():
         old = (before or {}).get(uuid)
         previous = old["status"]["state"] if old else "absent"
@@ -45,12 +45,12 @@ def of_vms(before: Mapping[str, Json] | None, now: Mapping[str, Json]) -> Iterat
 
 
 def node_states(nodes: list[Json]) -> dict[str, str]:
-    """The state of each node, by name."""
+    """Return the state of each node, by name."""
     return {node["name"]: "unreachable" if node["silent_since_ms"] else node["state"] for node in nodes}
 
 
 def of_nodes(before: Mapping[str, str] | None, now: Mapping[str, str]) -> Iterator[Json]:
-    """The differences between two `node_states`. The first look reports only faults."""
+    """Yield the events between two `node_states` results. The first poll reports only faults."""
     if before is None:
         before = {name: "unknown" if state == "unreachable" else state for name, state in now.items()}
     for name in sorted({*before, *now}):
@@ -60,9 +60,9 @@ def of_nodes(before: Mapping[str, str] | None, now: Mapping[str, str]) -> Iterat
 
 
 def defused(value: Any) -> Any:
-    """A copy in which no text is a template.
+    """Return a copy in which no string is a template.
 
-    Playbooks get the event as extra variables, which Ansible trusts, and any tenant can put text into one.
+    Playbooks get the event as extra variables, which Ansible trusts, and any tenant can put text into an event.
     """
     if isinstance(value, dict):
         return {key: defused(inner) for key, inner in value.items()}

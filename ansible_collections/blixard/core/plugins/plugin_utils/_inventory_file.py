@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""The options of an inventory file, with templates filled in and relative paths resolved."""
+"""Renders templates and resolves relative paths in the options of an inventory file."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ from ansible_collections.blixard.core.plugins.plugin_utils._api_options import e
 _PER_HOST = ("compose", "groups", "keyed_groups")
 """Options whose expressions are evaluated later, with the variables of each host."""
 _EXPRESSION_LISTS = ("filters", "hostnames")
-"""The same, as lists of expressions."""
+"""Like `_PER_HOST`, but each option is a list of expressions."""
 
 
 def refuse_unknown(options: Collection[str], known: Collection[str], source: str) -> None:
-    """A misspelt filter would select every VM. :raises AnsibleParserError: for the first unknown option."""
+    """Reject unknown options, because a misspelt filter would select every VM.
+
+    :raises AnsibleParserError: for the first unknown option.
+    """
     for name in options:
         if name not in known:
             similar = difflib.get_close_matches(str(name), known, n=1)
@@ -30,7 +33,7 @@ def refuse_unknown(options: Collection[str], known: Collection[str], source: str
 
 
 def templated(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dict[str, Any]:
-    """The options with their templates filled in. One that comes out empty is left out."""
+    """Return the options with templates rendered. Options that render as empty are dropped."""
     result = {}
     for name, value in options.items():
         if name in _EXPRESSION_LISTS:
@@ -46,7 +49,7 @@ def templated(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dic
 
 
 def _expressions(name: str, value: Any) -> list[str]:
-    """A single expression becomes a list here, because Ansible would split it at its commas."""
+    """Return a list of expressions. A single string is wrapped here, because Ansible would split it at commas."""
     items = value if isinstance(value, list) else [] if value in ("", None) else [value]
     if not all(isinstance(item, str) for item in items):
         raise AnsibleParserError(f"blixard: {name} must be a list of Jinja2 expressions, each written as a string")
@@ -54,8 +57,8 @@ def _expressions(name: str, value: Any) -> list[str]:
 
 
 def beside(source: str, path: str) -> str:
-    """The absolute form of a path that the inventory file `source` names."""
+    """Resolve a path relative to the inventory file `source`."""
     path = expanded(path)
-    there = os.path.join(os.path.dirname(source), path)
-    # Files written for versions before 0.9.0 count on the working directory.
-    return os.path.abspath(path if os.path.exists(path) and not os.path.exists(there) else there)
+    resolved = os.path.join(os.path.dirname(source), path)
+    # Files written for versions before 0.9.0 rely on the working directory.
+    return os.path.abspath(path if os.path.exists(path) and not os.path.exists(resolved) else resolved)

@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""What of a VM's logins is done on the controller: key files are read, passwords are hashed."""
+"""Prepares a VM's login options on the controller: reads key files and hashes passwords."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import 
 FILE_BYTES_MAX = 1 << 20
 
 Find = Callable[[str, str], str]
-"""From an option and a path to the file on the controller."""
+"""Maps an option name and a path to the file on the controller."""
 
 
 def of_vm(args: Mapping, find: Find, within: str = "") -> dict:
-    """The options of one VM, with keys in place of their files and a hash for the password.
+    """Return one VM's options with key files replaced by their keys, and the password by its hash.
 
-    :raises ApiError: naming the option.
+    :raises ApiError: naming the invalid option.
     """
-    if args.get("state") == "absent":  # a VM can go when its key's file has gone
+    if args.get("state") == "absent":  # deleting a VM must not require its key file
         return {name: value for name, value in args.items() if name not in ("password", "ssh_keys")}
     result = _with_keys(args, find, within)
     password, field = args.get("password"), within + "password"
     if isinstance(password, (int, float, date, list, Mapping)):
-        # YAML makes 83 of 0123, and true of yes: nobody could log in.
+        # YAML reads 0123 as 83 and yes as true, so the password would not be the intended text.
         raise ApiError("invalid_argument", "YAML did not read it as a text: quote it", field=field)
     if password is not None:
         password = str(password)
@@ -43,7 +43,7 @@ def of_vm(args: Mapping, find: Find, within: str = "") -> dict:
 
 
 def of_vms(args: Mapping, find: Find) -> dict:
-    """The same for blixard_vms. A default password becomes a hash for each VM."""
+    """Like `of_vm`, for blixard_vms. A default password is hashed separately for each VM."""
     result, inherited = dict(args), None
     if isinstance(args.get("defaults"), Mapping):
         result["defaults"] = _with_keys(args["defaults"], find, "defaults.")
@@ -63,10 +63,10 @@ def _with_password(item: Mapping, inherited: Any) -> Mapping:
 def _with_keys(args: Mapping, find: Find, within: str) -> dict:
     given = args.get("ssh_keys")
     if isinstance(given, str):
-        given = [given]  # Ansible would cut it at each comma
+        given = [given]  # Ansible would split the string at commas
     if not isinstance(given, (list, tuple)):
         return dict(args)
-    keys = [key for at, one in enumerate(given) for key in _keys(str(one), find, f"{within}ssh_keys[{at}]")]
+    keys = [key for at, entry in enumerate(given) for key in _keys(str(entry), find, f"{within}ssh_keys[{at}]")]
     return dict(args, ssh_keys=keys)
 
 

@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""How far the event source has read a cluster's log, and the file that keeps it over a restart."""
+"""Stores the event source's position in a cluster's log, so that it survives a restart."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ from typing import NamedTuple
 
 
 class Position(NamedTuple):
-    """The last log entry that was handed on. An empty `cluster` stands for any."""
+    """The last log entry that was delivered. An empty `cluster` matches any cluster."""
 
     cluster: str
     index: int
 
 
 def load(path: Path) -> Position | None:
-    """None if there is no such file. :raises ValueError: if it holds something else."""
+    """Return the saved position, or None if the file does not exist.
+
+    :raises ValueError: if the file does not hold a position.
+    """
     try:
         saved = json.loads(path.read_bytes())
         return Position(saved["cluster"], int(saved["index"]))
@@ -31,7 +34,7 @@ def load(path: Path) -> Position | None:
 
 
 def save(path: Path, position: Position) -> None:
-    """A crash leaves the old position or the new one."""
+    """Save the position atomically."""
     path.parent.mkdir(parents=True, exist_ok=True)
     new = path.with_name(f"{path.name}.new")
     with new.open("w", encoding="utf-8") as file:

@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""A run over hosts that are emptied in turn: its order, what it will move, what it has done."""
+"""Orders the hosts of a rolling drain, forecasts its migrations, and reports its results."""
 
 from __future__ import annotations
 
@@ -13,55 +13,54 @@ LEFT_HALF_WAY = "an earlier run has left it half-way"
 
 
 def turns(works, seen, at_once=1, without_majority=False):
-    """Lists of hosts that are out of the cluster at the same time, in order.
+    """Return the batches of hosts that are out of service at the same time, in order.
 
-    Who was left half-way by an earlier run comes first, since the cluster lacks it already; the
-    node that leads comes last, so that the lead changes once. After it comes only the host that the
-    run is steered from, alone.
+    A host that an earlier run left unfinished comes first, because it is already out of service. The leader comes last,
+    so that leadership changes only once. The only exception is the host that controls the run, which follows in a batch
+    of its own.
 
     :param works: the hosts, each with `host`, `node`, `due`, `left` and `steers`.
-    :param seen: what blixard_node_info returns.
+    :param seen: the result of blixard_node_info.
     """
-    members = {one["name"]: one["member"] or {} for one in seen["nodes"]}
+    members = {node["name"]: node["member"] or {} for node in seen["nodes"]}
 
     def leads(work):
         return bool(members.get(work["node"], {}).get("leads"))
 
-    due = [one for one in works if one["due"]]
-    due.sort(key=lambda one: (one["steers"], not one["left"], leads(one)))
+    due = [work for work in works if work["due"]]
+    due.sort(key=lambda work: (work["steers"], not work["left"], leads(work)))
     most_voters = at_once if without_majority else max(1, seen["can_miss"])
     found = []
     while due:
         turn, voters = [], 0
-        for one in due:
-            votes = bool(members.get(one["node"], {}).get("votes"))
-            alone = one["steers"] and due[0] is not one
+        for candidate in due:
+            votes = bool(members.get(candidate["node"], {}).get("votes"))
+            alone = candidate["steers"] and due[0] is not candidate
             if len(turn) < at_once and voters + votes <= most_voters and not alone:
-                turn.append(one)
+                turn.append(candidate)
                 voters += votes
-        due = [one for one in due if one not in turn]
-        found.append([one["host"] for one in turn])
+        due = [work for work in due if work not in turn]
+        found.append([work["host"] for work in turn])
     return found
 
 
 def forecast(works, order):
-    """What a run would do, in lines: why each host, each VM, and the sums for each choice of which
-    VMs return.
+    """Describe a planned run: each host's reasons, each VM's step, and the totals for each VM return policy.
 
-    :param works: as `turns`, and `why`, `packages`, `plan` (an operation or None), and `homes`, the
-        names of VMs that return to the host.
-    :param order: what `turns` returns.
+    :param works: as for `turns`, plus `why`, `packages`, `plan` (an operation or None), and `homes` (the names of the
+        VMs that return to the host).
+    :param order: the result of `turns`.
     """
-    by_host = {one["host"]: one for one in works}
+    by_host = {work["host"]: work for work in works}
     lines = []
-    for one in works:
-        if not one["due"]:
-            lines.append("{0}: nothing to do".format(one["host"]))
+    for work in works:
+        if not work["due"]:
+            lines.append("{0}: nothing to do".format(work["host"]))
     plans = [by_host[host] for turn in order for host in turn]
-    for one in plans:
-        lines.append("{0}: {1}".format(one["host"], _reasons(one)))
-        lines += ["  " + _step(step) for step in _steps(one["plan"])]
-    if any(_steps(one["plan"]) for one in plans):
+    for work in plans:
+        lines.append("{0}: {1}".format(work["host"], _reasons(work)))
+        lines += ["  " + _step(step) for step in _steps(work["plan"])]
+    if any(_steps(work["plan"]) for work in plans):
         lines += ["", "In all, by what returns to the hosts:"]
         lines += ["  {0:7} {1}".format(which + ":", _sum(plans, which)) for which in ("pinned", "all", "none")]
     return "\n".join(lines)
@@ -87,7 +86,7 @@ def _step(step):
 
 
 def _sum(plans, which):
-    """Moves, bytes and time of the whole run. A VM that does not return may have to move again."""
+    """Total the migrations, bytes and time of the run. A VM that does not return may have to migrate again."""
     where, sizes, moved, rate = {}, {}, [], _rate(plans)
     for work in plans:
         for step in _steps(work["plan"]):
@@ -113,10 +112,10 @@ def _sum(plans, which):
 
 
 def _rate(plans):
-    """Bytes a second, by what the cluster expects of the single drains; 0 where it does not know."""
+    """Return the bytes per second implied by the cluster's drain estimates, or 0 if there are none."""
     known = [work["plan"] for work in plans if work["plan"] and work["plan"]["seconds_left"]]
-    seconds = sum(one["seconds_left"] for one in known)
-    return sum(step["bytes"] for one in known for step in _steps(one)) / seconds if seconds else 0
+    seconds = sum(plan["seconds_left"] for plan in known)
+    return sum(step["bytes"] for plan in known for step in _steps(plan)) / seconds if seconds else 0
 
 
 def _steps(plan):
@@ -124,7 +123,7 @@ def _steps(plan):
 
 
 def duration(seconds):
-    """``41 s``, ``12 min``, ``3 h 20 min``."""
+    """Format a duration, such as ``41 s``, ``12 min`` or ``3 h 20 min``."""
     if seconds < 120:
         return "{0:.0f} s".format(seconds)
     minutes = round(seconds / 60)
@@ -134,29 +133,29 @@ def duration(seconds):
 
 
 def table(outcomes):
-    """The hosts of a run that has ended, a line each, and what needs more words below.
+    """Format a finished run as a table with one row per host, followed by messages and notes.
 
-    The first line stands beside a task's name in some outputs, where no table would.
+    The first line is a summary, because some callbacks print it next to the task's name.
     """
     rows = [("HOST", "RESULT", "PACKAGES", "VMS AWAY", "REBOOT", "VMS BACK", "WHY")]
     below = []
-    for one in outcomes:
+    for outcome in outcomes:
         rows.append(
             (
-                one["host"],
-                one["result"],
-                str(len(one.get("packages", ())) or "-"),
-                _moves(one.get("drain")),
-                _reboot(one),
-                _moves(one.get("return")),
-                ", ".join(one.get("why", ())) or (LEFT_HALF_WAY if one.get("resumed") else "-"),
+                outcome["host"],
+                outcome["result"],
+                str(len(outcome.get("packages", ())) or "-"),
+                _moves(outcome.get("drain")),
+                _reboot(outcome),
+                _moves(outcome.get("return")),
+                ", ".join(outcome.get("why", ())) or (LEFT_HALF_WAY if outcome.get("resumed") else "-"),
             )
         )
-        texts = [one["message"], *one.get("notes", ())]
-        below += ["{0}: {1}".format(one["host"], text) for text in texts if text]
+        texts = [outcome["message"], *outcome.get("notes", ())]
+        below += ["{0}: {1}".format(outcome["host"], text) for text in texts if text]
     widths = [max(len(row[at]) for row in rows) for at in range(len(rows[0]))]
     lines = ["  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip() for row in rows]
-    rebooted = sum(bool(one.get("rebooted")) for one in outcomes)
+    rebooted = sum(bool(outcome.get("rebooted")) for outcome in outcomes)
     summary = "{0} of {1} hosts rebooted".format(rebooted, len(outcomes))
     finished = sum(map(_only_finished, outcomes))
     if finished:
@@ -165,7 +164,7 @@ def table(outcomes):
 
 
 def _only_finished(outcome):
-    """Whether this run only returned a host to the cluster that an earlier run had drained."""
+    """Return whether this run only returned a host to service that an earlier run had drained."""
     return bool(outcome.get("resumed")) and outcome["result"] == "done" and not outcome.get("rebooted")
 
 
@@ -176,8 +175,8 @@ def _reboot(outcome):
 
 
 def _moves(operation):
-    """``3 in 41 s`` for an operation with several VMs."""
-    moved = sum(one["way"] in MOVES and one["state"] == "done" for one in _steps(operation))
+    """Summarize the migrations of a multi-VM operation, such as ``3 in 41 s``."""
+    moved = sum(step["way"] in MOVES and step["state"] == "done" for step in _steps(operation))
     if not moved:
         return "-"
     return "{0} in {1}".format(moved, duration((operation["since_ms"] - operation["created_at_ms"]) / 1000))

@@ -10,7 +10,7 @@ from ansible_collections.blixard.core.plugins.module_utils._redaction import url
 
 
 def secrets_of(argument_spec, params):
-    """The values given for options that are not to be logged, and the secret parts of URLs, the longest first."""
+    """Return the values of no_log options and the secret parts of URLs, longest first."""
     return sorted({*_secrets(argument_spec, params), *url_secrets(params)}, key=len, reverse=True)
 
 

@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""Options as people type them, brought into the form that the modules and older daemons take."""
+"""Normalizes user-typed option values to the form that the modules and older daemons accept."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from ansible_collections.blixard.core.plugins.module_utils import _saved_text, _
 from ansible_collections.blixard.core.plugins.module_utils._text import exact_seconds, seconds
 
 DURATIONS = ("autostart_delay", "deadline", "exec_timeout", "stop_timeout", "timeout", "wait_timeout")
-"""Options that are a number of seconds to a module."""
+"""Options that a module takes as a number of seconds."""
 _OF_FILES = ("network_config", "text", "user_data")
-"""What the lookup `file` often fills: it passes a byte order mark on."""
+"""Options often filled by the `file` lookup, which preserves a byte order mark."""
 _VERBATIM = ("argv", "content", "stdin")
 
 
 def respelled(spec: Mapping, args: Mapping) -> tuple[dict, list[str]]:
-    """The arguments, and a warning for each text that has kept typographic quotes.
+    """Return the normalized arguments, and a warning for each string in typographic quotes.
 
     :param spec: the `argument_spec` of the module.
-    :raises ApiError: for a duration that is none.
+    :raises ApiError: for an invalid duration.
     """
     warnings: list[str] = []
     return _options(spec, args, "", warnings), warnings
@@ -57,14 +57,14 @@ def _value(name: str, option: Mapping, value: Any, field: str, warnings: list[st
 
 
 def quoted(field: str, value: Any) -> list[str]:
-    """A warning if the value is a text in typographic quotes, which YAML takes for a part of it."""
+    """Return a warning if the value is in typographic quotes, which YAML treats as part of the string."""
     if isinstance(value, str) and _saved_text.is_in_typographic_quotes(value):
         return [f"{field}: its typographic quotes are a part of the value. Write straight ones if that is not meant"]
     return []
 
 
 def _is_number(text: str) -> bool:
-    """Ansible reads those by itself, as it always has."""
+    """Return whether the text is a plain number, which Ansible converts itself."""
     try:
         float(text)
     except ValueError:

@@ -2,9 +2,9 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""Options that are texts, and are given something else: YAML reads 13.10 as the number 13.1.
+"""Handles string options that were given another type. For example, YAML reads 13.10 as the number 13.1.
 
-This is done on the controller for both transports, so that both send the same text.
+This runs on the controller for both transports, so that both send the same text.
 """
 
 from __future__ import annotations
@@ -21,8 +21,7 @@ _AS_YAML = ("user_data", "network_config")
 
 
 def as_texts(spec, args, within=""):
-    """The arguments with a text for each option that is one, and a warning wherever that may be
-    another than was written.
+    """Return the arguments prepared for string options, and a warning for each value that YAML may have altered.
 
     :param spec: the `argument_spec` of the module.
     """
@@ -59,14 +58,14 @@ def _items(option, values, field):
 
 
 def _text(name, value, field, secret):
-    """What a value that is no text is as one, and a warning or ''."""
+    """Return the value to use for a non-string given to a string option, and a warning or ''."""
     if name in _AS_YAML and isinstance(value, Mapping):
         return _yaml(name, plain(value)), ""
     if name == "content" and isinstance(value, (Mapping, list)):
         return json.dumps(plain(value), default=str), ""  # as ansible.builtin.copy does
     if isinstance(value, int) and not isinstance(value, bool):
         if name != "mac":
-            return value, ""  # its digits are the text
+            return value, ""  # an integer converts to a string without loss
         value, what = _mac(value), "a number"
     elif isinstance(value, bool):
         what = "a yes or no"
@@ -90,15 +89,15 @@ def _text(name, value, field, secret):
 
 def _yaml(name, value):
     if name == "user_data" and "ignition" in value:
-        return json.dumps(value, sort_keys=True)  # Ignition reads JSON, and no comment before it
-    # In one order and without line breaks of its own: equal mappings are equal texts.
+        return json.dumps(value, sort_keys=True)  # Ignition reads JSON, which allows no leading comment
+    # Sort keys and never wrap lines, so that equal mappings give equal text.
     text = yaml.safe_dump(value, allow_unicode=True, sort_keys=True, width=float("inf"))
     return CLOUD_CONFIG + text if name == "user_data" else text
 
 
 def _mac(number):
-    """The MAC address of which YAML made a number: digits with colons count in sixties."""
-    if len(str(number)) == 12:  # written without colons: no six pairs in sixties are so many
+    """Recover a MAC address that YAML parsed as a number. YAML reads digits with colons as base 60."""
+    if len(str(number)) == 12:  # written without colons; six base 60 pairs never give 12 digits
         return str(number)
     octets = []
     for _octet in range(5):
@@ -108,7 +107,7 @@ def _mac(number):
 
 
 def plain(value):
-    """A value without what Ansible adds to it (where it came from, that it was a vault's)."""
+    """Return a value without Ansible's metadata, such as its origin or vault tag."""
     if isinstance(value, Mapping):
         return {plain(key): plain(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):

@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""Asks a cluster what has happened since it was last asked."""
+"""Polls a cluster for the events since the previous poll."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from ansible_collections.blixard.core.plugins.plugin_utils._events import Json
 from ansible_collections.blixard.core.plugins.plugin_utils._position import Position
 
 BATCH = 1000
-"""The most records of one look, so that a long backlog does not have to fit into memory."""
+"""Maximum records per poll, so that a long backlog does not have to fit into memory."""
 
 _log = logging.getLogger(__name__)
 
 
 class Watcher:
-    """Blocking. `position` is how far it has read; `behind` says that more records are waiting.
+    """A blocking poller. `position` is the last entry read, and `behind` is true if more records are waiting.
 
-    :param position: where to go on; None: with what happens after the first look.
+    :param position: where to resume. With None, only changes after the first poll are reported.
     """
 
     def __init__(self, client: Client, types: Collection[str], position: Position | None) -> None:
@@ -37,7 +37,10 @@ class Watcher:
         self._nodes: dict[str, str] | None = None
 
     def look(self) -> list[Json]:
-        """The new events. :raises ApiError: then nothing is lost: the next look has them."""
+        """Poll the cluster and return the new events.
+
+        :raises ApiError: if the poll fails. No event is lost: the next poll returns them.
+        """
         self.behind = False
         status = self._client.call("ClusterService/GetClusterStatus", {})
         newest = Position(status["cluster_id"], status["applied_index"])
@@ -53,10 +56,10 @@ class Watcher:
         self._nodes, self._newest = nodes, newest
         self.position = Position(newest.cluster, records[-1]["index"] if records else index)
         self.behind = len(records) == BATCH
-        return [_events.defused(dict(one, cluster=newest.cluster)) for one in events if one["type"] in self._types]
+        return [_events.defused(dict(item, cluster=newest.cluster)) for item in events if item["type"] in self._types]
 
     def _index(self, newest: Position) -> int:
-        """The log entry after which records are new."""
+        """Return the log index after which records are new."""
         if self.position is None:
             return newest.index
         if self.position.cluster in ("", newest.cluster) and self.position.index <= newest.index:
