@@ -1,4 +1,4 @@
-"""What every test may use: the tiers, and real daemons."""
+"""Shared pytest configuration: test selection, and fixtures for real daemons."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from hypothesis import HealthCheck, settings
 from tests.support import command
 from tests.support.daemon import DaemonProcess, forking, scratch_directory
 
-# Hundreds of processes load the same code, among them every daemon: what one of them has compiled
-# is kept for the others, whatever the shell says.
+# Hundreds of processes, including every daemon, import the same code. Always cache bytecode for
+# them, even if the environment disables the cache.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
@@ -29,19 +29,20 @@ STARTING = frozenset({"daemons", "spawn", "complete", "begin"})
 
 
 def pytest_configure() -> None:
-    # No test asserts on absolute time: the machine may be busy with something else. How many
-    # inputs a strategy filters out is chance as well.
+    # The machine may be busy, so no test depends on absolute time. The number of inputs that a
+    # strategy filters out is also random.
     chance = [HealthCheck.too_slow, HealthCheck.filter_too_much]
     settings.register_profile("blixard", deadline=None, suppress_health_check=chance)
     settings.load_profile("blixard")
-    # Nodes in this process log as text. A traceback drawn with all its variables takes a second.
+    # In-process nodes log as text. Use plain tracebacks: rendering one with all its variables takes
+    # a second.
     *processors, _ = structlog.get_config()["processors"]
     plain = structlog.dev.ConsoleRenderer(
         colors=False, exception_formatter=structlog.dev.plain_traceback
     )
     structlog.configure(processors=[*processors, plain])
-    # A shell starts background jobs with SIGINT ignored, and what we start inherits that: then
-    # no Ctrl-C that a test sends would arrive.
+    # A shell starts background jobs with SIGINT ignored, and child processes inherit that. They
+    # would then never receive a SIGINT that a test sends.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -53,9 +54,9 @@ def pytest_collection() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtestloop() -> None:
-    # Ten thousand tests and their modules stay to the end: no search for garbage has to see them.
+    # Ten thousand tests and their modules live until the end, so garbage collection can skip them.
     gc.freeze()
-    gc.set_threshold(20_000)  # and most of what a test makes is gone by then
+    gc.set_threshold(20_000)  # collect rarely: most of a test's objects are freed by then
     gc.enable()
 
 
@@ -80,7 +81,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """What is not wanted is not even imported, unless it is named on the command line."""
+    """Skip importing deselected paths, unless they are named on the command line."""
     if collection_path.match("test_*.py") and not _sampled(collection_path, config):
         return True
     inside = _places(config, "--inside")
@@ -89,7 +90,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def _placed(path: Path, config: pytest.Config) -> bool:
-    """Whether --inside and --outside let it in."""
+    """Return whether --inside and --outside select the path."""
     inside, outside = _places(config, "--inside"), _places(config, "--outside")
     return (not inside or any(map(path.is_relative_to, inside))) and not any(
         map(path.is_relative_to, outside)
@@ -101,7 +102,10 @@ def _places(config: pytest.Config, option: str) -> list[Path]:
 
 
 def _sampled(path: Path, config: pytest.Config) -> bool:
-    """Whether --sample lets it in. Whole files: their tests share imports and daemons."""
+    """Return whether --sample selects the file.
+
+    Sampling is by file, because a file's tests share imports and daemons.
+    """
     share, _, text = (config.getoption("--sample") or "1").partition("/")
     drawn = hashlib.sha256(f"{text} {os.path.relpath(path, config.rootpath)}".encode()).digest()
     return int.from_bytes(drawn) % int(share) == 0
@@ -119,7 +123,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if others:
         config.hook.pytest_deselected(items=others)
         items[:] = chosen
-    # Whoever selects by marker has said what is to run.
+    # An explicit marker expression overrides --long and --fast.
     if config.getoption("-m"):
         return
     for item in items:
@@ -131,7 +135,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.fixture(scope="session", autouse=True)
 def forked_programs(pytestconfig: pytest.Config) -> Iterator[None]:
-    """With --long there is time for each daemon and command to import its code."""
+    """Start daemons and commands from fork servers, unless --long is given."""
     with ExitStack() as stack:
         if not pytestconfig.getoption("--long"):
             stack.enter_context(forking())
@@ -140,16 +144,16 @@ def forked_programs(pytestconfig: pytest.Config) -> Iterator[None]:
 
 
 class Daemons:
-    """Makes daemons below one short-lived directory and ends those that are left."""
+    """Creates daemons under one temporary directory, and kills those still running at the end."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self._made: list[DaemonProcess] = []
 
     def __call__(self, directory: str = "", **options: Any) -> DaemonProcess:
-        """A daemon that is not started; the options are DaemonProcess's.
+        """Return a daemon that has not been started. The options are passed to DaemonProcess.
 
-        Two daemons of the same `directory` share their data and their sockets.
+        Two daemons with the same `directory` share their data and their sockets.
         """
         root = self.root / (directory or f"d{len(self._made)}")
         root.mkdir(mode=0o711, exist_ok=True)
@@ -176,7 +180,7 @@ def daemons() -> Iterator[Daemons]:
 
 @pytest.fixture
 def daemon(daemons: Daemons) -> DaemonProcess:
-    """A daemon with the fake backend, serving."""
+    """A running daemon with the fake backend."""
     made = daemons()
     made.start()
     return made

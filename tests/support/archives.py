@@ -1,4 +1,4 @@
-"""VM archives made by hand, right and wrong ones."""
+"""Builds valid and invalid VM archives."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ def summed(manifest: bytes, disk: bytes, name: str = "disk.raw") -> bytes:
 
 
 def whole(manifest: bytes, disk: bytes, name: str = "disk.raw") -> bytes:
-    """An archive whose sums are right, whatever is in it."""
+    """Return an archive with correct checksums for arbitrary content."""
     sums = summed(manifest, disk, name)
     return packed(("SHA256SUMS", sums), ("vm.json", manifest), (name, disk))
 
 
 MANIFEST = b'{"kind": "blixard-vm", "version": 1, "spec": {"name": "archived"}}'
-"""The least that an archive can say."""
+"""The smallest valid manifest."""

@@ -1,4 +1,4 @@
-"""Peers of movers that have an image and do not behave."""
+"""Misbehaving peers for tests of image transfers."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from blixard.lanes.ports import Link, LinkBroken
 from blixard.model.transfer import Carrier
 
 Bend = Callable[[Link, str], None]
-"""Serves an image over a link, in a way of its own."""
+"""A function that serves an image over a link, with custom behavior."""
 
 
 class BadPeer:
-    """A node that `tests.support.movers.Host`s reach as one of them."""
+    """A peer that a `tests.support.movers.Host` can use in place of another Host."""
 
     def __init__(self, name: str, serve: Bend) -> None:
         self.peer = Peer(name=name, uri=f"urn:{name}", host=name)
@@ -38,22 +38,22 @@ class BadPeer:
         return self
 
     async def admit(self, peer: Peer, sha256: str) -> tuple[int, bytes]:
-        """As Keeper.admit: it takes no lanes."""
+        """Implement Keeper.admit, offering no data channel."""
         return 0, b""
 
     async def serve(
         self, peer: str, sha256: str, carrier: Carrier, connection: socket.socket
     ) -> None:
-        """As Keeper.serve."""
+        """Implement Keeper.serve."""
         link = SocketLink(connection.dup(), peer, carrier)
         threading.Thread(target=self._serve, args=(link, sha256), daemon=True).start()
 
 
 class Bent:
-    """A link whose serving side does something at each piece that it gives.
+    """A serving link that passes each outgoing piece through a hook.
 
-    :param at_piece: has the number of the piece that goes now, from 1, and its bytes; gives what is
-        sent instead.
+    :param at_piece: receives the piece's sequence number (from 1) and bytes, and returns the bytes
+        to send.
     """
 
     def __init__(self, link: Link, at_piece: Callable[[int, bytearray], bytes]) -> None:
@@ -67,7 +67,7 @@ class Bent:
         self._given = 0
 
     def send(self, header: bytes, body: bytes | bytearray | memoryview = b"") -> None:
-        """Send a frame, or something like it."""
+        """Send a frame, with the hook applied if the frame carries a piece."""
         if isinstance(m.from_serving(header), m.Give):
             self._given += 1
             body = self._at_piece(self._given, bytearray(body))
@@ -75,19 +75,19 @@ class Bent:
 
 
 def bent(root: Path, at_piece: Callable[[int, bytearray], bytes]) -> Bend:
-    """Serve from a store, with `at_piece` in between; see `Bent`."""
+    """Return a function that serves from a store through `at_piece`; see `Bent`."""
     swarm = Swarm(root, "bad", _no_dial)
     return lambda link, sha256: swarm.serve(Bent(link, at_piece), sha256)
 
 
 def wrong_bytes(number: int, data: bytearray) -> bytes:
-    """Every tenth piece has one bit that is wrong."""
+    """Flip one bit in every tenth piece."""
     data[len(data) // 2] ^= number % 10 == 0
     return data
 
 
 def stalls_after(pieces: int) -> Callable[[int, bytearray], bytes]:
-    """Send nothing more after so many."""
+    """Return a hook that blocks forever after `pieces` pieces."""
 
     def wait(number: int, data: bytearray) -> bytes:
         if number > pieces:
@@ -98,7 +98,7 @@ def stalls_after(pieces: int) -> Callable[[int, bytearray], bytes]:
 
 
 def vanishes_after(pieces: int) -> Callable[[int, bytearray], bytes]:
-    """Be gone after so many, for good."""
+    """Return a hook that breaks every link after `pieces` pieces in total."""
     given = 0
 
     def leave(number: int, data: bytearray) -> bytes:
@@ -112,7 +112,7 @@ def vanishes_after(pieces: int) -> Callable[[int, bytearray], bytes]:
 
 
 def slow(bytes_per_second: float) -> Callable[[int, bytearray], bytes]:
-    """Send no faster than this."""
+    """Return a hook that limits the send rate."""
 
     def wait(number: int, data: bytearray) -> bytes:
         time.sleep(len(data) / bytes_per_second)
@@ -122,7 +122,7 @@ def slow(bytes_per_second: float) -> Callable[[int, bytearray], bytes]:
 
 
 def liar(root: Path) -> Bend:
-    """Say that all of it is here, and give nothing."""
+    """Return a function that announces all pieces and never sends any."""
 
     def lie(link: Link, sha256: str) -> None:
         stored = open_stored(root, sha256)

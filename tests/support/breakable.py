@@ -1,4 +1,4 @@
-"""Processes that agree with each other, and what a test does to them: kill, freeze, cut off."""
+"""Base class for clusters whose processes a test can kill, freeze and partition."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.partitions import Partitions
 
 
 class Breakable(ABC):
-    """A cluster of named members. All that they say to each other goes through `network`."""
+    """A cluster of named members. All traffic between members goes through `network`."""
 
     names: Sequence[str]
     network: Partitions
@@ -22,42 +22,42 @@ class Breakable(ABC):
 
     @abstractmethod
     def pids(self) -> Mapping[str, int]:
-        """The processes that run, frozen or not."""
+        """Return the PID of each running member, including frozen members."""
 
     @abstractmethod
     async def end(self, name: str) -> None:
-        """kill -9 of one that runs."""
+        """Kill a running member with SIGKILL."""
 
     @abstractmethod
     async def begin(self, name: str) -> None:
-        """Start one that does not run on its data, and wait until it serves."""
+        """Start a stopped member on its existing data, and wait until it serves."""
 
     @abstractmethod
     async def leader(self) -> str:
-        """Who leads, as soon as somebody does."""
+        """Wait for a leader and return its name."""
 
     @abstractmethod
     async def settle(self) -> None:
-        """Wait until every member has its vote, and what the others have."""
+        """Wait until every member is a voter and has caught up."""
 
     def runs(self, name: str) -> bool:
-        """Whether the member's process is there, frozen or not."""
+        """Return whether the member's process exists, even if frozen."""
         return name in self.pids()
 
     async def kill(self, name: str) -> None:
-        """kill -9, if it runs."""
+        """Kill the member with SIGKILL if it is running."""
         self.frozen.discard(name)
         if self.runs(name):
             await self.end(name)
 
     def freeze(self, name: str) -> None:
-        """Stop the process where it is, if it runs, as a hypervisor or a full disk may."""
+        """Suspend the member with SIGSTOP if it is running, as a hypervisor or a full disk may."""
         if self.runs(name):
             os.kill(self.pids()[name], signal.SIGSTOP)
             self.frozen.add(name)
 
     async def repair(self) -> None:
-        """Everybody runs and hears the others, but may not have caught up yet."""
+        """Heal the network, and resume or restart all members. Do not wait for them to catch up."""
         self.network.heal()
         for name in self.frozen:
             os.kill(self.pids()[name], signal.SIGCONT)
@@ -65,6 +65,6 @@ class Breakable(ABC):
         await asyncio.gather(*(self.begin(name) for name in self.names if not self.runs(name)))
 
     async def mend(self) -> None:
-        """Repair, and wait until all votes count again."""
+        """Repair the cluster and wait until all voters have caught up."""
         await self.repair()
         await self.settle()

@@ -25,7 +25,7 @@ class Certificates:
     key: bytes
 
     def server_context(self) -> ssl.SSLContext:
-        """A TLS 1.3 context for a server with this certificate."""
+        """Return a TLS 1.3 server context with this certificate."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         with tempfile.TemporaryDirectory() as folder:
@@ -36,13 +36,13 @@ class Certificates:
         return context
 
     def client_context(self) -> ssl.SSLContext:
-        """A context that trusts this CA alone."""
+        """Return a client context that trusts only this CA."""
         return ssl.create_default_context(cadata=self.ca.decode())
 
 
 @cache
 def certificates(common_name: str = "Test CA") -> Certificates:
-    """One CA and server certificate for each name, made once in a process."""
+    """Return a CA and a server certificate, cached per name for the process."""
     ca_key, server_key = (
         ec.generate_private_key(ec.SECP256R1()),
         ec.generate_private_key(ec.SECP256R1()),

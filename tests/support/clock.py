@@ -1,4 +1,4 @@
-"""Time that passes when a test says so, for limits that a busy machine must not strike early."""
+"""A clock that tests advance, so that a busy machine cannot trigger timeouts early."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 
 class LoopClock:
-    """The running loop's clock, which a test puts forward: the timers that are due then are due."""
+    """Patches the running loop's clock. Advancing the clock fires the timers that become due."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         loop = asyncio.get_running_loop()
@@ -16,5 +16,5 @@ class LoopClock:
         monkeypatch.setattr(loop, "time", lambda: self._time() + self._ahead)
 
     def advance(self, seconds: float) -> None:
-        """Let so many seconds pass at once."""
+        """Move the clock forward."""
         self._ahead += seconds

@@ -1,4 +1,4 @@
-"""Python programs whose clock is as far off as somebody says."""
+"""Runs Python programs with an adjustable clock offset."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ def _aside():
 time.time_ns = _aside
 time.time = lambda: _aside() / 1e9
 """
-"""What such a program runs first."""
+"""Startup code that applies the offset."""
 
 
 def set_offset(offset: Path, seconds: int) -> None:
-    """Put the clocks that look at a file so far ahead."""
+    """Set the offset, in seconds, for all programs that read the file `offset`."""
     part = offset.with_suffix(".part")
     part.write_text(str(seconds))
     part.replace(offset)
@@ -27,9 +27,9 @@ def set_offset(offset: Path, seconds: int) -> None:
 
 @contextmanager
 def aside(root: Path) -> Iterator[Callable[[int], None]]:
-    """Give programs that are started meanwhile with this one's `sys.path` such a clock.
+    """Apply an offset to programs started with this process's `sys.path`, and yield its setter.
 
-    :param root: a directory to work in.
+    :param root: a working directory.
     """
     offset = root / "clock" / "offset"
     offset.parent.mkdir()

@@ -1,14 +1,14 @@
-"""A cluster of real daemons on loopback, whose members a test kills, freezes and cuts off.
+"""A cluster of real daemons on loopback, whose members a test can kill, freeze and partition.
 
     async with Cluster(root, size=3) as cluster:
         async with AsyncClient(cluster.endpoint("n2")) as client: ...
         await cluster.kill("n1")                   # kill -9
         cluster.freeze("n2")                       # SIGSTOP
         cluster.network.split(["n1", "n2"], ["n3"])
-        await cluster.mend()                       # everybody runs and hears the others again
+        await cluster.mend()                       # all members run and are connected again
 
-The first member founds the cluster, the others join it as operators have them join. Each has a
-data directory of its own, and all that they say to each other goes through `network`.
+The first member bootstraps the cluster, and the others join with enrolment tokens, as in
+production. Each has its own data directory. All traffic between members goes through `network`.
 """
 
 from __future__ import annotations
@@ -33,16 +33,17 @@ PATIENCE_SECONDS = 180
 
 
 class Cluster(Breakable):
-    """The members by name, ``n1`` to ``nSIZE``; an async context manager.
+    """An async context manager for the members ``n1`` to ``nSIZE``.
 
     :param root: a directory with a short path.
-    :param agents: so many nodes more, from ``a1`` on, that follow the members.
-    :param settings: of every daemon, over those for a test.
-    :param each: those of single members, by their names, over `settings`.
-    :param network: what all that they say to each other goes through.
-    :param prelude: Python statements that run in every daemon's process first, to plant a fault.
-    :param program: as DaemonProcess has it.
-    :param founded: blocking; gets the founder's daemon, which runs and is alone, and leaves it so.
+    :param agents: the number of additional agent nodes, named from ``a1`` on.
+    :param settings: settings for every daemon, overriding the test defaults.
+    :param each: settings by member name, overriding `settings`.
+    :param network: the class that relays traffic between members.
+    :param prelude: Python statements that every daemon runs first, to inject a fault.
+    :param program: see DaemonProcess.
+    :param founded: blocking hook, called with the first daemon before the others join. It must
+        leave that daemon running as the only member.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Cluster(Breakable):
             *(f"a{number}" for number in range(1, agents + 1)),
         )
         self.daemons: dict[str, DaemonProcess] = {}
-        # A network of this cluster's own, so that the port can be the same for all.
+        # Give this cluster its own loopback subnet, so that all members can use the same port.
         self._port = _free_port()
         subnet = f"127.{random.randrange(1, 255)}.{random.randrange(1, 255)}"
         self._hosts = {name: f"{subnet}.{at}" for at, name in enumerate(self.names, start=1)}
@@ -99,12 +100,12 @@ class Cluster(Breakable):
         await self._stack.aclose()
 
     def endpoint(self, name: str) -> str:
-        """The HTTP Unix socket of a member, as clients name it."""
+        """Return the client endpoint of a member's HTTP Unix socket."""
         return self.daemons[name].endpoint
 
     @property
     def endpoints(self) -> dict[str, str]:
-        """That of each member."""
+        """The endpoint of each member, by name."""
         return {name: self.endpoint(name) for name in self.names}
 
     def pids(self) -> dict[str, int]:
@@ -120,28 +121,28 @@ class Cluster(Breakable):
         await asyncio.to_thread(self.daemons[name].start)
 
     async def leader(self) -> str:
-        """Who leads, as soon as somebody does."""
-        return next(one.name for one in await self._until(_led) if one.leads)
+        """Wait for a leader and return its name."""
+        return next(member.name for member in await self._until(_led) if member.leads)
 
     async def settle(self) -> None:
-        """Wait until every member has its vote, and what the others have."""
+        """Wait until all voters can vote and have caught up."""
         await self._until(lambda members: _whole(members, self._voters))
 
     async def _until(self, holds: Callable[[tuple[Member, ...]], bool]) -> tuple[Member, ...]:
-        """The members, as soon as one of them sees them as wanted."""
+        """Poll the members until one reports a member list that satisfies `holds`; return it."""
         async with asyncio.timeout(PATIENCE_SECONDS):
             while True:
                 for name in filter(self._answers, self.names):
                     members = await self._members(name)
                     if holds(members):
                         return members
-                await asyncio.sleep(0.1)  # a member tells when it is asked
+                await asyncio.sleep(0.1)  # member status can only be polled
 
     def _answers(self, name: str) -> bool:
         return self.runs(name) and name not in self.frozen
 
     async def _members(self, name: str) -> tuple[Member, ...]:
-        """The members as one of them sees them; none where it cannot say."""
+        """Return the member list as `name` reports it, or () if that member is unavailable."""
         async with AsyncClient(self.endpoint(name), timeout=5) as client:
             try:
                 return (await client.members()).members
@@ -167,7 +168,7 @@ class Cluster(Breakable):
         await asyncio.to_thread(self.daemons[name].start)
 
     async def _invitation(self, founder: str, name: str) -> dict[str, str]:
-        """The settings with which a host joins."""
+        """Create an enrolment token and return the settings with which `name` joins."""
         async with AsyncClient(self.endpoint(founder)) as client:
             role = MemberRole.VOTER if name.startswith("n") else MemberRole.AGENT
             token, _ = await client.create_enrolment(role=role)
@@ -183,7 +184,7 @@ class Cluster(Breakable):
 
 
 def _free_port() -> int:
-    """One that nobody has on all addresses, as a daemon with the default settings has 7002."""
+    """Return a port that is free on all addresses. A default daemon binds 7002 on all."""
     with socket.socket() as probe:
         probe.bind(("", 0))
         port: int = probe.getsockname()[1]
@@ -191,10 +192,10 @@ def _free_port() -> int:
 
 
 def _led(members: tuple[Member, ...]) -> bool:
-    return any(one.leads for one in members)
+    return any(member.leads for member in members)
 
 
 def _whole(members: tuple[Member, ...], size: int) -> bool:
-    """As the leader sees them: the others do not know how far each one is."""
-    ready = [one for one in members if one.votes and one.state is MemberState.READY]
+    """Return whether all voters are ready. Only the leader's view has replication progress."""
+    ready = [member for member in members if member.votes and member.state is MemberState.READY]
     return len(ready) == size and _led(members)

@@ -1,6 +1,6 @@
-"""The blixard command in a process of its own, for tests that only give it words and read its end.
+"""Runs the blixard command in a subprocess and captures its output and exit code.
 
-Whoever needs a terminal, signals or its start itself uses a Popen.
+Tests that need a terminal, signals or the real startup should use Popen.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _fork_servers: list[ForkServer] = []
 
 @contextmanager
 def forking() -> Iterator[None]:
-    """Within it, commands start as forks, which is cheaper."""
+    """Start commands from a fork server within this block, which is faster."""
     _fork_servers.append(ForkServer(ROOT, _MODULES))
     try:
         yield
@@ -34,7 +34,7 @@ def forking() -> Iterator[None]:
 
 
 def run_command(*words: str, given: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
-    """Run it with `given` as its input, and no settings of its own but these variables."""
+    """Run the command with `given` on stdin, and no BLIXARD_* variables except `variables`."""
     command = [sys.executable, "-c", _PROGRAM, *words]
     environment = {k: v for k, v in os.environ.items() if not k.startswith("BLIXARD_")} | variables
     with TemporaryFile("w+") as stdin, TemporaryFile("w+") as out, TemporaryFile("w+") as err:

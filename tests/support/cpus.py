@@ -1,6 +1,6 @@
-"""CPUs of real hosts, as their libvirt describes them: cpus.json says where each was recorded.
+"""CPUs of real hosts as libvirt describes them. cpus.json names the source of each.
 
-Those of libvirt's own test data are what QEMU said of KVM there, written out with libvirt 9.0.
+The entries from libvirt's test data are QEMU's reports of KVM hosts, rendered with libvirt 9.0.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ MODELS = tuple(_RECORDED["debian12"]["models"].split())
 
 
 def cpu(name: str) -> HostCpu:
-    """A recorded CPU; with the models that Debian 12 knows, where none were recorded with it."""
+    """Return a recorded CPU. If it has no recorded models, use the models of Debian 12."""
     recorded = _RECORDED[name]
     lists: dict[str, Any] = {
         field: tuple(recorded.get(field, "").split())
@@ -27,5 +27,5 @@ def cpu(name: str) -> HostCpu:
 
 
 def machines(name: str) -> tuple[str, ...]:
-    """The machine types with a version that QEMU has there."""
+    """Return the versioned QEMU machine types recorded for a host."""
     return tuple(_RECORDED[name]["machines"].split())

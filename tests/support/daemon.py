@@ -1,15 +1,15 @@
-"""A real blixardd in a process of its own, for tests and benchmarks.
+"""Runs a real blixardd in a subprocess, for tests and benchmarks.
 
     with scratch_directory() as root:
         daemon = DaemonProcess(root)
-        daemon.start()                      # returns when the daemon says READY=1
+        daemon.start()                      # returns when the daemon reports READY=1
         with Client(daemon.endpoint) as client: ...
         daemon.kill()                       # kill -9
-        daemon.start()                      # again on the same data
-        assert daemon.stop() == 0           # SIGTERM, and its exit code
+        daemon.start()                      # restart on the same data
+        assert daemon.stop() == 0           # SIGTERM; returns the exit code
 
-Everything blocks; in a coroutine use asyncio.to_thread. The log is JSON: `log` is its text and
-`events` its lines, of all runs so far.
+All methods block; in a coroutine use asyncio.to_thread. The log is JSON and covers all runs so far:
+`log` is its text and `events` its parsed lines.
 """
 
 from __future__ import annotations
@@ -39,8 +39,11 @@ STOP_SECONDS = 60.0
 ANY_PORT = "127.0.0.1:0"
 SCRATCH_PREFIX = "bxd-"
 AFTER_IMPORTS = "# after the imports\n"
-"""Begins a prelude that works as well where our modules are imported already, as one that replaces
-methods of classes. Such a daemon starts for a third of the cost."""
+"""Prefix for a prelude that also works after Blixard's modules are imported, such as one that
+patches methods.
+
+Such a daemon starts at a third of the cost.
+"""
 
 _PROGRAM = "from blixard.daemon.main import main\nmain()\n"
 _OURS = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.vm.fake.backend")
@@ -54,7 +57,7 @@ _starts = itertools.count()
 
 @contextmanager
 def forking() -> Iterator[None]:
-    """Within it, this checkout's daemons start as forks, which is cheaper."""
+    """Start this checkout's daemons from fork servers within this block, which is faster."""
     _fork_servers.extend(ForkServer(ROOT, modules) for modules in (_OURS, _OURS, _LIBRARIES))
     try:
         yield
@@ -64,24 +67,25 @@ def forking() -> Iterator[None]:
 
 
 def _fork_server(prelude: str) -> ForkServer:
-    # A prelude may replace what our modules take from each other while they are imported. The
-    # other two take turns, so that members of a cluster differ in their hash seeds.
+    # A prelude may patch names that Blixard's modules import from each other, so it needs the
+    # server that has imported only libraries. The other two servers alternate, so that members of a
+    # cluster have different hash seeds.
     early = prelude and not prelude.startswith(AFTER_IMPORTS)
     return _fork_servers[2 if early else next(_starts) % 2]
 
 
 @contextmanager
 def scratch_directory() -> Iterator[Path]:
-    """A directory with a path short enough for Unix sockets in it, removed afterwards.
+    """Yield a temporary directory whose path is short enough for Unix sockets.
 
-    It is locked while it is in use, so that it can be told from one that a killed run left: the
-    kernel lets go of the lock however this process ends.
+    The directory is locked while in use, which distinguishes it from a directory left by a killed
+    run. The kernel releases the lock however this process ends.
     """
     path = Path(tempfile.mkdtemp(prefix=SCRATCH_PREFIX))
     lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY)  # not inherited by the daemons
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        path.chmod(0o711)  # as /var/lib/blixard: the hypervisor's user passes through
+        path.chmod(0o711)  # like /var/lib/blixard, so that the hypervisor's user can traverse it
         yield path
     finally:
         shutil.rmtree(path)
@@ -89,20 +93,21 @@ def scratch_directory() -> Iterator[Path]:
 
 
 class DaemonFailed(AssertionError):
-    """The daemon ended, or was not ready in time; the text has its log."""
+    """The daemon exited or was not ready in time. The message includes its log."""
 
 
 class DaemonProcess:
-    """One daemon with its directories below `root`; started and ended any number of times.
+    """One daemon with its directories under `root`, which can be restarted any number of times.
 
-    :param settings: by key, over the ones for a test: the fake backend, any free port of
-        127.0.0.1, JSON log. None as a value leaves a setting to the file and the defaults.
+    `settings`, `prelude` and `program` may be changed between runs.
+
+    :param settings: overrides, by key, of the test defaults (fake backend, any free port on
+        127.0.0.1, JSON log). A value of None leaves the setting to the file and the built-in
+        default.
     :param config: a TOML file.
-    :param prelude: Python statements that run in the daemon's process before it starts: the
-        place to plant a fault.
-    :param program: the directory that has the package to run, for another one than this checkout's.
-
-    `settings`, `prelude` and `program` may be changed between two runs.
+    :param prelude: Python statements that the daemon's process runs first, to inject a fault.
+    :param program: the directory that contains the package, to run a version other than this
+        checkout.
     """
 
     def __init__(
@@ -141,14 +146,17 @@ class DaemonProcess:
         self._notifications: socket.socket | None = None
 
     def start(self) -> None:
-        """Start and wait until the daemon serves. :raises DaemonFailed: where it does not."""
+        """Start the daemon and wait until it serves.
+
+        :raises DaemonFailed: if it exits or is not ready in time.
+        """
         self.launch()
         self.wait_ready()
 
     def launch(self) -> None:
-        """Start the process and return at once."""
+        """Start the process without waiting."""
         assert self._process is None, "the daemon runs already"
-        # A new socket each time: the last run's messages must not be taken for this one's.
+        # Use a new socket for each run, so that no notification of the previous run is read.
         path = self.root / f"{self.name}.notify"
         path.unlink(missing_ok=True)
         self._notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -166,31 +174,34 @@ class DaemonProcess:
                 )
 
     def command(self) -> list[str]:
-        """The command line."""
+        """Return the command line."""
         config = [] if self.config is None else ["--config", str(self.config)]
         pairs = [f"{key}={value}" for key, value in self.settings.items() if value is not None]
         flags = [word for pair in pairs for word in ("--set", pair)]
         return [sys.executable, "-c", f"{self.prelude}\n{_PROGRAM}", *config, *flags]
 
     def wait_ready(self, seconds: float = START_SECONDS) -> None:
-        """Wait until it serves. :raises DaemonFailed: where the process ends or time is up."""
-        # Earlier versions say no more than READY=1 when they serve.
+        """Wait until the daemon serves.
+
+        :raises DaemonFailed: if the process exits or the wait times out.
+        """
+        # Earlier versions send only READY=1 when they serve.
         if not self._notified(lambda told: told in ("READY=1", "READY=1\nSTATUS=serving"), seconds):
             code = self.running().poll()
             why = "was not ready in time" if code is None else f"ended with {code}"
             raise DaemonFailed(f"blixardd {why}:\n{self.log}")
 
     def wait_told(self, beginning: str, seconds: float = START_SECONDS) -> str:
-        """Wait until the service manager is told something that begins so; the whole of it.
+        """Wait for an sd_notify message that starts with `beginning`, and return it.
 
-        :raises DaemonFailed: where the process ends or time is up.
+        :raises DaemonFailed: if the process exits or the wait times out.
         """
-        if not (told := self._notified(lambda told: told.startswith(beginning), seconds)):
+        if not (message := self._notified(lambda told: told.startswith(beginning), seconds)):
             raise DaemonFailed(f"blixardd did not say {beginning}:\n{self.log}")
-        return told
+        return message
 
     def _notified(self, wanted: Callable[[str], bool], seconds: float) -> str:
-        """The message that is wanted; '' where the process or the time ended before it came."""
+        """Return the first matching notification, or '' if the process exits or time runs out."""
         assert self._notifications is not None
         deadline = time.monotonic() + seconds
         pidfd = os.pidfd_open(self.pid)
@@ -198,8 +209,8 @@ class DaemonProcess:
             while (left := deadline - time.monotonic()) > 0:
                 ready, _, _ = select.select([self._notifications, pidfd], [], [], left)
                 if self._notifications in ready:
-                    if wanted(told := self._notifications.recv(4096).decode()):
-                        return told
+                    if wanted(message := self._notifications.recv(4096).decode()):
+                        return message
                 elif ready:
                     return ""
             return ""
@@ -207,7 +218,10 @@ class DaemonProcess:
             os.close(pidfd)
 
     def running(self) -> subprocess.Popen[bytes] | Fork:
-        """The process. :raises AssertionError: where none was started."""
+        """Return the process.
+
+        :raises AssertionError: if the daemon was not started.
+        """
         assert self._process is not None, "the daemon was not started"
         return self._process
 
@@ -222,7 +236,7 @@ class DaemonProcess:
         return self.running().pid
 
     def wait(self, seconds: float = STOP_SECONDS) -> int:
-        """Wait for the end of the process by itself; its exit code."""
+        """Wait for the process to exit, and return its exit code."""
         code = self.running().wait(seconds)
         assert self._notifications is not None
         self._notifications.close()
@@ -230,22 +244,22 @@ class DaemonProcess:
         return code
 
     def stop(self, number: signal.Signals = signal.SIGTERM, seconds: float = STOP_SECONDS) -> int:
-        """Send a signal and wait for the end; the exit code."""
+        """Send a signal, wait for the process to exit, and return its exit code."""
         self.running().send_signal(number)
         return self.wait(seconds)
 
     def kill(self) -> None:
-        """kill -9, and wait for the end."""
+        """Send SIGKILL and wait for the process to exit."""
         self.stop(signal.SIGKILL)
 
     def close(self) -> None:
-        """End the process if it runs, however."""
+        """Kill the process if it is running."""
         if self.runs:
             self.kill()
 
     @property
     def log(self) -> str:
-        """What all runs wrote to standard output and standard error."""
+        """The standard output and standard error of all runs."""
         return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
     @property
@@ -255,11 +269,11 @@ class DaemonProcess:
         return [json.loads(line) for line in lines]
 
     def wait_event(self, event: str, seconds: float = START_SECONDS) -> dict[str, Any]:
-        """Wait until the log has an event of that text, and return the newest."""
+        """Wait until the log has an event with this text, and return the newest such event."""
         deadline = time.monotonic() + seconds
         while True:
             ended = self._process is None or self._process.poll() is not None
-            found = [one for one in self.events if one["event"] == event]
+            found = [record for record in self.events if record["event"] == event]
             if found:
                 return found[-1]
             if ended or time.monotonic() > deadline:
@@ -268,27 +282,27 @@ class DaemonProcess:
 
     @property
     def ready(self) -> dict[str, Any]:
-        """The newest ``ready`` event: https, grpc, http_unix and grpc_unix say where it listens."""
+        """The newest ``ready`` event, with the addresses https, grpc, http_unix and grpc_unix."""
         return [event for event in self.events if event["event"] == "ready"][-1]
 
     @property
     def endpoint(self) -> str:
-        """The HTTP Unix socket, as clients name it."""
+        """The client endpoint of the HTTP Unix socket."""
         return f"unix://{self.run_dir}/api.sock"
 
     @property
     def grpc_endpoint(self) -> str:
-        """The gRPC Unix socket, as clients name it."""
+        """The client endpoint of the gRPC Unix socket."""
         return f"grpc+unix://{self.run_dir}/grpc.sock"
 
     @property
     def https_endpoint(self) -> str:
-        """The HTTPS listener of the running daemon; wants a token and `ca_file`."""
+        """The HTTPS endpoint of the running daemon. Requires a token and `ca_file`."""
         return f"https://{self.ready['https']}"
 
     @property
     def grpc_tls_endpoint(self) -> str:
-        """The gRPC TLS listener of the running daemon; wants a token and `ca_file`."""
+        """The gRPC TLS endpoint of the running daemon. Requires a token and `ca_file`."""
         return f"grpc://{self.ready['grpc']}"
 
     @property

@@ -1,4 +1,4 @@
-"""A TCP proxy that loses answers: what the client says arrives, and it never hears of it."""
+"""A TCP proxy that delivers requests but can drop the responses."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from contextlib import asynccontextmanager
 
 
 class DeafProxy:
-    """`port` of 127.0.0.1 leads to the server, until `lose_answers`; `mend` cuts what was broken
-    and lets new connections through."""
+    """Forwards `port` on 127.0.0.1 to the server. Drops responses from `lose_answers` to `mend`."""
 
     def __init__(self) -> None:
         self.port = 0
@@ -18,11 +17,11 @@ class DeafProxy:
         self._ends: set[asyncio.StreamWriter] = set()
 
     def lose_answers(self) -> None:
-        """From now on nothing comes back."""
+        """Drop all data from the server from now on."""
         self._hearing.clear()
 
     def mend(self) -> None:
-        """End the connections there are, for their bytes are lost; new ones work."""
+        """Abort existing connections, which have lost data, and forward normally again."""
         for end in self._ends:
             end.transport.abort()
         self._ends.clear()
@@ -31,8 +30,8 @@ class DeafProxy:
     async def serve(
         self, to_port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """One connection."""
-        there, back = await asyncio.open_connection("127.0.0.1", to_port)
+        """Relay one connection."""
+        server_reader, back = await asyncio.open_connection("127.0.0.1", to_port)
         self._ends |= {writer, back}
 
         async def pump(source: asyncio.StreamReader, end: asyncio.StreamWriter, mute: bool) -> None:
@@ -45,12 +44,12 @@ class DeafProxy:
                 pass
             end.close()
 
-        await asyncio.gather(pump(reader, back, False), pump(there, writer, True))
+        await asyncio.gather(pump(reader, back, False), pump(server_reader, writer, True))
 
 
 @asynccontextmanager
 async def deaf_proxy(to_port: int) -> AsyncIterator[DeafProxy]:
-    """A proxy before a server on loopback."""
+    """Run a proxy in front of a server on loopback."""
     proxy = DeafProxy()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -1,4 +1,4 @@
-"""The descriptors this process has open, as the kernel lists them."""
+"""Lists this process's open file descriptors."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ import os
 
 
 def open_files() -> list[str]:
-    """What each descriptor leads to.
+    """Return the target of each open descriptor.
 
-    A descriptor that is closed between being listed and being read is not open any more, and
-    left out: other threads go on meanwhile, and so does the listing's own.
+    A descriptor that closes between being listed and being read is skipped. That happens to the
+    listing's own descriptor, and to descriptors of other threads.
     """
     found: list[str] = []
     for number in os.listdir("/proc/self/fd"):

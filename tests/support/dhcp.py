@@ -1,4 +1,4 @@
-"""A DHCP client on a cable of its own into a bridge: what a guest's does, without the guest."""
+"""A DHCP client attached to a bridge through a veth pair, standing in for a guest."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ _SECONDS = 20.0
 
 @contextlib.contextmanager
 def cable(bridge: str, name: str) -> Iterator[str]:
-    """A pair of interfaces, one end of which is in the bridge; gives the other's name."""
+    """Create a veth pair with one end in the bridge, and yield the name of the other end."""
     far = f"{name}b"
     _ip("link", "add", name, "type", "veth", "peer", "name", far)
     try:
         _ip("link", "set", far, "master", bridge)
-        for one in (far, name):
-            _ip("link", "set", one, "up")
+        for interface in (far, name):
+            _ip("link", "set", interface, "up")
         yield name
     finally:
         _ip("link", "delete", name)
 
 
 def lease(interface: str, mac: str, *, machine_id: bytes = b"", renewing: str = "") -> str:
-    """The address that a guest with this MAC gets.
+    """Return the address that a guest with this MAC is leased, or '' if it is refused.
 
-    :param machine_id: what its client makes its identifier from, as systemd-networkd does;
-        without it, there is none.
-    :param renewing: ask for this address at once, as after a start with an old lease.
+    :param machine_id: the source of the client identifier, as in systemd-networkd. If empty, no
+        identifier is sent.
+    :param renewing: request this address without discovery, as after booting with an old lease.
     """
     identifier = b"\xff" + bytes(4) + b"\x00\x02" + bytes(4) + machine_id if machine_id else b""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0800)) as raw:
@@ -51,7 +51,7 @@ def lease(interface: str, mac: str, *, machine_id: bytes = b"", renewing: str = 
 def _ask(
     raw: socket.socket, mac: str, kind: int, identifier: bytes, wanted: str = "", server: str = ""
 ) -> tuple[int, str, str]:
-    """The answer's kind, the address in it, and who gave it."""
+    """Send a message. Return the reply's type, the offered address and the server's address."""
     number = random.getrandbits(32).to_bytes(4, "big")
     options = [(53, bytes((kind,))), (61, identifier)]
     options += [(50, IPv4Address(wanted).packed)] if wanted else []
@@ -64,7 +64,7 @@ def _ask(
 
 
 def _frame(mac: bytes, number: bytes, options: list[tuple[int, bytes]]) -> bytes:
-    body = b"\x01\x01\x06\x00" + number + b"\x00\x00\x80\x00" + bytes(16)  # answer to all
+    body = b"\x01\x01\x06\x00" + number + b"\x00\x00\x80\x00" + bytes(16)  # broadcast flag
     body += mac.ljust(16, b"\0") + bytes(192) + _COOKIE
     body += b"".join(bytes((code, len(value))) + value for code, value in options if value)
     body = (body + b"\xff").ljust(300, b"\0")

@@ -14,7 +14,7 @@ import dns.rrset
 
 
 class DnsServer(asyncio.DatagramProtocol):
-    """`records` maps (name, type) to the texts of the records; `asked` has the questions."""
+    """`records` maps (name, type) to the record texts. `asked` lists the queries received."""
 
     def __init__(self) -> None:
         self.records: dict[tuple[str, str], list[str]] = {}
@@ -42,7 +42,7 @@ class DnsServer(asyncio.DatagramProtocol):
 
 @asynccontextmanager
 async def dns_server() -> AsyncIterator[DnsServer]:
-    """A running server."""
+    """Run a DNS server for the duration of the block."""
     loop = asyncio.get_running_loop()
     transport, server = await loop.create_datagram_endpoint(DnsServer, local_addr=("127.0.0.1", 0))
     try:

@@ -1,4 +1,4 @@
-"""A network whose members are reached over TCP and UDP, each of which a test can shut.
+"""A test network in which each member's TCP and UDP transports can be blocked separately.
 
 async with Cluster(root, network=Doors, settings={"transport.mode": "dual"}) as cluster:
     doors = cluster.network
@@ -19,7 +19,7 @@ from tests.support.udp_relay import Path, UdpRelay
 
 
 class Doors(Partitions):
-    """Partitions with a UDP relay at each member's address. Cutting a way cuts its TCP alone."""
+    """Partitions with a UDP relay at each member's address. `cut` and `split` affect only TCP."""
 
     async def __aenter__(self) -> Self:
         self.udp: dict[str, UdpRelay] = {}
@@ -34,7 +34,7 @@ class Doors(Partitions):
         return self
 
     def shut(self, name: str, kind: TransportKind) -> None:
-        """End what is open to a member over a transport, and let nothing new through."""
+        """Close a member's connections on one transport, and refuse new connections."""
         if (name, kind) in self._shut:
             return
         self._shut.add((name, kind))
@@ -46,14 +46,14 @@ class Doors(Partitions):
             self._callers[name].clear()
 
     def open(self, name: str, kind: TransportKind) -> None:
-        """Let everybody through again."""
+        """Accept connections on the transport again."""
         if (name, kind) in self._shut:
             self._shut.remove((name, kind))
             if kind is TransportKind.IROH:
                 self.udp[name].open()
 
     def heal(self) -> None:
-        """Make every way whole, and open what was shut."""
+        """Heal all partitions, reopen all transports and clear UDP faults."""
         super().heal()
         for name, kind in tuple(self._shut):
             self.open(name, kind)
@@ -68,7 +68,7 @@ class Doors(Partitions):
                 writer.transport.abort()
                 return
             callers = self._callers[target]
-            callers -= {one for one in callers if one.is_closing()}
+            callers -= {caller for caller in callers if caller.is_closing()}
             callers.add(writer)
             accept(reader, writer)
 

@@ -1,12 +1,12 @@
-"""Does an acknowledgement ever leave a process before its entry is on the disk?
+"""Checks that a server never acknowledges an entry before the entry is on disk.
 
-Reads the output of ``strace -f -y -s SIZE -e trace=write,pwrite64,writev,sendto,sendmsg,
-fdatasync,fsync`` of a server. A request carries a unique marker; the server writes the marker to
-its log and, later, to whoever asked. `check` demands, for every such answer, a sync of that log
-file which began after the log write had ended and ended before the answer began.
+The input is the output of ``strace -f -y -s SIZE -e trace=write,pwrite64,writev,sendto,sendmsg,
+fdatasync,fsync`` for the server. Each request carries a unique marker, which the server writes to
+its log and later to the client. For every reply, `check` requires a sync of the log file that began
+after the log write ended, and ended before the reply began.
 
-SIZE must exceed the largest write, or markers in its tail are not seen; a marker that is
-answered but never seen in the log is reported, so a SIZE too small shows.
+SIZE must exceed the largest write, or markers near its end are missed. A marker that appears in a
+reply but never in the log is reported, so too small a SIZE is noticed.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Call:
     """One system call: ``began`` and ``ended`` are line numbers of the trace."""
 
     name: str
-    file: str  # what -y says of the first argument: a path, or socket:[123]
+    file: str  # the first argument as -y shows it: a path, or socket:[123]
     arguments: str
     began: int
     ended: int
@@ -39,7 +39,7 @@ class Call:
 
 @dataclass(frozen=True)
 class Violation:
-    """An answer that was not covered by a sync."""
+    """A reply that was not covered by a sync."""
 
     marker: str
     line: int
@@ -47,7 +47,7 @@ class Violation:
 
 
 def parse(trace_lines: Iterable[str]) -> list[Call]:
-    """The finished calls of a trace, in the order in which they ended."""
+    """Return the finished calls of a trace, in the order in which they ended."""
     return list(_calls(trace_lines))
 
 
@@ -74,12 +74,11 @@ def _call(name: str, arguments: str, began: int, ended: int, result: int) -> Cal
 def check(
     trace_lines: Iterable[str], log_path_fragment: str, marker: re.Pattern[str]
 ) -> list[Violation]:
-    """Every answer in the trace that left before its entry was synced.
+    """Return every reply in the trace that was sent before its entry was synced.
 
     :param log_path_fragment: part of the path of every log file and of no other file.
-    :param marker: matches a marker whole; each stands for one entry.
-
-    Raises ValueError when no marker was answered: such a trace proves nothing.
+    :param marker: matches a complete marker. Each marker identifies one entry.
+    :raises ValueError: if no reply has a marker, because such a trace proves nothing.
     """
     calls = parse(trace_lines)
     logged: dict[str, Call] = {}
@@ -105,7 +104,7 @@ def check(
 
 
 def _objection(answer: Call, write: Call | None, syncs: list[Call]) -> str:
-    """Why the answer may not leave, or nothing."""
+    """Return the reason why the reply was sent too early, or an empty string."""
     if write is None or write.began >= answer.began:
         return "the answer left before its entry was written to the log"
     for sync in syncs:

@@ -1,10 +1,10 @@
-"""Members of a Raft cluster without daemons: engine, files and wire, each in a process.
+"""Runs a Raft cluster without daemons. Each member is a process with engine, store and transport.
 
     with engines(root, Table, size=3) as cluster:
         cluster.kill(1)
         cluster.start(1)
 
-In the place of Blixard's state and its API is a `Service`, which clients reach over gRPC.
+A `Service`, which clients reach over gRPC, replaces Blixard's state machine and API.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _HOST = "127.0.0.1"
 
 
 class Service(Protocol):
-    """A state machine (see StateMachine) and a grpc.GenericRpcHandler in one."""
+    """Both a state machine (see StateMachine) and a grpc.GenericRpcHandler."""
 
     engine: RaftEngine
     """Set before the first call."""
@@ -58,7 +58,7 @@ class Service(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class _Place:
-    """What one process is told. `dial`: where it reaches each member."""
+    """The configuration of one process. `dial` has the peer address of each member."""
 
     number: int
     directory: Path
@@ -70,8 +70,10 @@ class _Place:
 
 
 class Engines:
-    """The founders, by number from 1 on. `dial` may be changed before the first start: where each
-    member tells the others to reach it."""
+    """The initial members, numbered from 1.
+
+    `dial` has the address that each member advertises, and may be changed before the first start.
+    """
 
     def __init__(
         self, root: Path, service: type[Service], *, size: int, options: Options | None = None
@@ -83,25 +85,25 @@ class Engines:
         ports = free_ports(2 * size)
         self.peer_ports = dict(zip(self.numbers, ports[:size], strict=True))
         self._client_ports = dict(zip(self.numbers, ports[size:], strict=True))
-        self.dial = {one: f"{_HOST}:{port}" for one, port in self.peer_ports.items()}
-        self._credentials = {one: authority().issue(member(one)) for one in self.numbers}
+        self.dial = {number: f"{_HOST}:{port}" for number, port in self.peer_ports.items()}
+        self._credentials = {number: authority().issue(member(number)) for number in self.numbers}
         self._processes: dict[int, SpawnProcess] = {}
         voters = ConfState(voters=tuple(self.numbers))
-        for one in self.numbers:
-            identity = Identity(cluster_id=CLUSTER, node_id=one, incarnation=1)
-            create_founder(self._directory(one), identity, voters, service().snapshot())
+        for number in self.numbers:
+            identity = Identity(cluster_id=CLUSTER, node_id=number, incarnation=1)
+            create_founder(self._directory(number), identity, voters, service().snapshot())
 
     def address(self, number: int) -> str:
-        """Where clients reach a member."""
+        """Return a member's client address."""
         return f"{_HOST}:{self._client_ports[number]}"
 
     @property
     def pids(self) -> dict[int, int]:
-        """The processes that run."""
-        return {one: process.pid or 0 for one, process in self._processes.items()}
+        """The PID of each running member."""
+        return {number: process.pid or 0 for number, process in self._processes.items()}
 
     def start(self, number: int) -> None:
-        """Start a member over its files and return at once."""
+        """Start a member on its existing files, without waiting."""
         place = _Place(
             number=number,
             directory=self._directory(number),
@@ -118,13 +120,13 @@ class Engines:
         self._processes[number] = process
 
     def kill(self, number: int) -> None:
-        """kill -9."""
+        """Kill a member with SIGKILL."""
         process = self._processes.pop(number)
         process.kill()
         process.join()
 
     def close(self) -> None:
-        """End those that run."""
+        """Kill all running members."""
         for number in tuple(self._processes):
             self.kill(number)
 
@@ -136,7 +138,7 @@ class Engines:
 def engines(
     root: Path, service: type[Service], *, size: int, options: Options | None = None
 ) -> Iterator[Engines]:
-    """A cluster whose members have been started."""
+    """Start all members and yield the cluster."""
     made = Engines(root, service, size=size, options=options)
     try:
         for number in made.numbers:
@@ -147,7 +149,7 @@ def engines(
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of 127.0.0.1 that nobody listens at."""
+    """Return unused ports on 127.0.0.1."""
     with ExitStack() as probes:
         taken = [probes.enter_context(socket.socket()) for _ in range(count)]
         for probe in taken:
@@ -167,7 +169,7 @@ async def _serve(service: Service, place: _Place) -> None:
     wire = PeerWire(
         member(place.number),
         place.credentials,
-        # Agents say where they are.
+        # Agents announce their own address.
         Peers(admits=lambda *_: True, address=lambda number: place.dial.get(number, "")),
         incarnation=1,
         address=place.dial[place.number],

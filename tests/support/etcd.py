@@ -1,4 +1,4 @@
-"""Debian's etcd on loopback: started by a test, killed, frozen and asked with etcdctl."""
+"""Runs Debian's etcd on loopback. Tests can kill and freeze members, and query with etcdctl."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ WAIT_SECONDS = 120
 
 
 def require_etcd() -> None:
-    """Skip the test where etcd is not installed."""
+    """Skip the test if etcd is not installed."""
     if shutil.which("etcd") is None or shutil.which("etcdctl") is None:
         pytest.skip("etcd-server and etcd-client are not installed")
 
 
 class Etcd:
-    """An etcd of one or more members, each a process that can be ended and started again.
+    """An etcd cluster of one or more members, each a process that can be restarted.
 
-    :param flags: for every member, beside where it listens and keeps its data.
-    :param scheme: of the URLs for clients.
+    :param flags: extra flags for every member, besides its addresses and data directory.
+    :param scheme: the scheme of the client URLs.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class Etcd:
         self._peers = tuple(f"http://127.0.0.1:{port}" for port in ports[members:])
 
     def start(self, member: int = 0) -> None:
-        """Start a member on its data, and return at once."""
+        """Start a member on its existing data, without waiting."""
         assert member not in self._processes
         cluster = ",".join(f"m{number}={url}" for number, url in enumerate(self._peers))
         with (self._root / f"m{member}.log").open("ab") as log:
@@ -62,13 +62,13 @@ class Etcd:
             )
 
     def kill(self, member: int = 0) -> None:
-        """kill -9."""
+        """Kill a member with SIGKILL."""
         process = self._processes.pop(member)
         process.kill()
         process.wait()
 
     def restore(self, backup: Path, member: int = 0) -> None:
-        """Put the data of the only member, which does not run, back to what was saved."""
+        """Restore the only member from a snapshot. The member must be stopped."""
         data = self._root / f"m{member}"
         shutil.rmtree(data)
         subprocess.run(
@@ -83,15 +83,15 @@ class Etcd:
         )
 
     def freeze(self, member: int = 0) -> None:
-        """Stop the process where it is; its connections stay."""
+        """Suspend the process. Its connections stay open."""
         self._processes[member].send_signal(signal.SIGSTOP)
 
     def thaw(self, member: int = 0) -> None:
-        """Let it go on."""
+        """Resume a frozen process."""
         self._processes[member].send_signal(signal.SIGCONT)
 
     def ctl(self, *words: str, user: str = "") -> str:
-        """What etcdctl says; tried until the members that are there answer."""
+        """Run etcdctl against the running members until it succeeds, and return its output."""
         command = ["etcdctl", "--endpoints", ",".join(self._running()), *words]
         if user:
             command += ["--user", user]
@@ -108,7 +108,7 @@ class Etcd:
             time.sleep(0.1)
 
     def close(self) -> None:
-        """End what runs."""
+        """Kill all running members."""
         for member in tuple(self._processes):
             self.thaw(member)
             self.kill(member)
@@ -121,7 +121,7 @@ class Etcd:
 def etcd(
     root: Path, *, members: int = 1, flags: Sequence[str] = (), scheme: str = "http"
 ) -> Iterator[Etcd]:
-    """A running etcd, ended with the block."""
+    """Run etcd for the duration of the block."""
     require_etcd()
     server = Etcd(root, members=members, flags=flags, scheme=scheme)
     try:

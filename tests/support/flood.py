@@ -1,9 +1,9 @@
-"""A flood of TLS clients, in a process of its own: half of them say hello and then nothing.
+"""Opens many TLS connections to a test server. Half of them stall after the ClientHello.
 
     python -m tests.support.flood COUNT HOST:PORT...
 
-The silent ones stay connected to the end. Writes how many handshakes were made whole, and how many
-were left half-open.
+The stalled connections stay open until the process exits. Prints the number of completed handshakes
+and the number left half-open.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ CALL_SECONDS = 120.0
 
 
 def context() -> ssl.SSLContext:
-    """Of a client that trusts anybody."""
+    """Return a client context that does not verify certificates."""
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     made.check_hostname, made.verify_mode = False, ssl.CERT_NONE
     made.set_alpn_protocols(["h2", "http/1.1"])
@@ -29,31 +29,31 @@ def context() -> ssl.SSLContext:
 
 
 def connect(address: str) -> socket.socket:
-    """A plain connection."""
+    """Open a TCP connection."""
     host, _, port = address.rpartition(":")
     return socket.create_connection((host, int(port)), timeout=CALL_SECONDS)
 
 
 def whole(address: str) -> None:
-    """One handshake, and the end of the connection."""
+    """Complete one handshake and close the connection."""
     with connect(address) as plain, context().wrap_socket(plain):
         pass
 
 
 def half(address: str) -> socket.socket:
-    """One whose server has answered, and hears nothing more."""
-    said = ssl.MemoryBIO()
-    client = context().wrap_bio(ssl.MemoryBIO(), said)
+    """Send a ClientHello, wait for the server's first byte, and return the stalled socket."""
+    outgoing = ssl.MemoryBIO()
+    client = context().wrap_bio(ssl.MemoryBIO(), outgoing)
     with suppress(ssl.SSLWantReadError):
         client.do_handshake()
     plain = connect(address)
-    plain.sendall(said.read())
+    plain.sendall(outgoing.read())
     assert plain.recv(1), "the server hung up"
     return plain
 
 
 def main(count: int, addresses: Sequence[str]) -> None:
-    """See the module."""
+    """Open `count` connections, spread over `addresses`."""
     targets = list(islice(cycle(addresses), count // 2))
     with ThreadPoolExecutor(THREADS) as threads:
         silent = threads.map(half, targets)

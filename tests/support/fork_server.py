@@ -1,7 +1,7 @@
-"""Starts daemons and commands as forks of a process that has imported their code already.
+"""Starts daemons and commands as forks of a process that has already imported their code.
 
-Nine tenths of what a start costs are imports, and the tests start hundreds. A fork is a
-process of its own like any other: it has its environment, takes signals, and ends with a code.
+Imports take nine tenths of the startup time, and the tests start hundreds of processes. Each fork
+is a normal process with its own environment, signals and exit code.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _REQUEST_BYTES = 1 << 20
 
 
 class ForkServer:
-    """Imports `modules` once, in `directory`. It ends with this process."""
+    """Imports `modules` once, in `directory`. The server exits when this process does."""
 
     def __init__(self, directory: Path, modules: Sequence[str]) -> None:
         self._directory = directory
@@ -35,38 +35,38 @@ class ForkServer:
     def run(
         self, command: Sequence[str], environment: Mapping[str, str], files: Sequence[int]
     ) -> Fork:
-        """As Popen of `command`, which is ``python -c PROGRAM ARGUMENT...``.
+        """Start `command` like Popen. The command must be ``python -c PROGRAM ARGUMENT...``.
 
-        :param files: its standard input, output and error.
+        :param files: the descriptors for standard input, output and error.
         """
         request = json.dumps({"command": command, "environment": environment}).encode()
-        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs, self._lock:
+        local_end, remote_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with remote_end, self._lock:
             self._line = self._line or self._start()
-            socket.send_fds(self._line, [request], [theirs.fileno(), *files])
-        return Fork(command, ours)
+            socket.send_fds(self._line, [request], [remote_end.fileno(), *files])
+        return Fork(command, local_end)
 
     def close(self) -> None:
-        """End the server. Its forks run on."""
+        """Stop the server. Its forks keep running."""
         if self._line is not None:
             self._line.close()
             self._process.wait()
 
     def _start(self) -> socket.socket:
-        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs:
+        local_end, remote_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with remote_end:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", __file__, str(theirs.fileno()), *self._modules],
+                [sys.executable, "-P", __file__, str(remote_end.fileno()), *self._modules],
                 cwd=self._directory,
                 env={**os.environ, "PYTHONPATH": str(self._directory)},
                 stdin=subprocess.DEVNULL,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[remote_end.fileno()],
             )
-        return ours
+        return local_end
 
 
 class Fork:
-    """What tests use of a Popen."""
+    """The subset of Popen that tests use."""
 
     def __init__(self, command: Sequence[str], line: socket.socket) -> None:
         self._command = command
@@ -76,17 +76,20 @@ class Fork:
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
-        """The exit code, or the signal that ended it below zero; None while it runs."""
+        """Return the exit code, the negated signal number, or None if the process is running."""
         with self._lock:
             if self.returncode is None and _readable(self._line, 0):
                 self.returncode = int(self._line.recv(32))
-                self._line.shutdown(socket.SHUT_WR)  # now its number may go to another process
+                self._line.shutdown(socket.SHUT_WR)  # the PID may now be reused
                 self._line.recv(1)
                 self._line.close()
         return self.returncode
 
     def wait(self, timeout: float) -> int:
-        """The same. :raises subprocess.TimeoutExpired: where it still runs after `timeout`."""
+        """Wait for the process to exit, and return the result of `poll`.
+
+        :raises subprocess.TimeoutExpired: if it is still running after `timeout`.
+        """
         if self.returncode is None:
             _readable(self._line, timeout)
         if (code := self.poll()) is None:
@@ -94,7 +97,7 @@ class Fork:
         return code
 
     def send_signal(self, number: int) -> None:
-        """Send it, unless the process has ended."""
+        """Send a signal, unless the process has exited."""
         if self.poll() is None:
             os.kill(self.pid, number)
 
@@ -106,7 +109,7 @@ def _readable(line: socket.socket, seconds: float) -> bool:
 
 
 def _serve(line: socket.socket) -> dict[str, Any]:
-    """Returns in each fork, with its request."""
+    """Fork for each request. Return only in the fork, with its request."""
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
         data, fds, _, _ = socket.recv_fds(line, _REQUEST_BYTES, 4)
@@ -129,7 +132,7 @@ def _serve(line: socket.socket) -> dict[str, Any]:
 
 
 def _watch(pid: int, caller: socket.socket) -> None:
-    """Only a parent hears how a process ends: be that, and tell the caller."""
+    """Report the child's PID and exit status to the caller. Only a parent can read the status."""
     try:
         caller.send(b"%d" % pid)
         end = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
@@ -144,7 +147,7 @@ def _main(fd: str, *modules: str) -> None:
     gc.disable()
     for module in modules:
         importlib.import_module(module)
-    gc.freeze()  # or each fork's first collection would copy all these pages
+    gc.freeze()  # otherwise each fork's first collection would copy all these pages
     gc.enable()
     request = _serve(socket.socket(fileno=int(fd)))
     os.environ.clear()

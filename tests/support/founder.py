@@ -1,4 +1,4 @@
-"""A cluster of one in this process, with real listeners, that lets hosts join."""
+"""An in-process single-node cluster with real listeners, which other hosts can join."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ ANY_PORT = "127.0.0.1:0"
 
 
 def free_address() -> str:
-    """An address at which nobody listens now."""
+    """Return a loopback address that is currently unused."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         return f"127.0.0.1:{server.getsockname()[1]}"
 
 
 def settings_of(root: Path, name: str, **cluster: object) -> s.Settings:
-    """Settings of a node whose files are below `root`, which exists."""
+    """Return settings for a node whose files are under the existing directory `root`."""
     return s.Settings(
         node=s.Node(name=name, data_dir=str(root / "data"), run_dir=str(root)),
         p2p=s.P2p(image_cache_dir=str(root / "data" / "images")),
@@ -40,7 +40,10 @@ def settings_of(root: Path, name: str, **cluster: object) -> s.Settings:
 
 
 class Founder:
-    """The first member of a cluster. `cluster` are settings of that section; `settings` are all."""
+    """The first member of a cluster.
+
+    `cluster` sets that section; `settings` replaces all settings.
+    """
 
     def __init__(
         self, root: Path, *, settings: s.Settings | None = None, **cluster: object
@@ -54,7 +57,7 @@ class Founder:
         assert self.daemon._pipeline is not None
         self.ca_sha256 = self.daemon._pipeline._core.ca_sha256
         async for _ in self.node.consensus.watch():
-            if self.state.members:  # its loop has admitted it
+            if self.state.members:  # the membership loop has admitted the node
                 return
 
     @property
@@ -71,7 +74,7 @@ class Founder:
     async def token(
         self, *, uses: int = 1, role: MemberRole = MemberRole.VOTER, valid_ms: int = 3_600_000
     ) -> str:
-        """A new enrolment token."""
+        """Create an enrolment token."""
         text, kept = enrolment.mint(secrets.token_bytes, self.ca_sha256)
         record = EnrolmentRecord(
             id=kept.id,
@@ -87,7 +90,7 @@ class Founder:
 
 @asynccontextmanager
 async def founder(root: Path, **cluster: object) -> AsyncIterator[Founder]:
-    """A founder that serves."""
+    """Run a Founder for the duration of the block."""
     made = Founder(root, **cluster)
     await made.start()
     try:

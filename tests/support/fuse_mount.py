@@ -20,14 +20,14 @@ needs_fuse = pytest.mark.skipif(
 
 
 class FuseMount:
-    """`path` shows the directory `backing`. Tests themselves should touch only `backing`."""
+    """`path` mirrors the directory `backing`. Tests themselves should access only `backing`."""
 
     def __init__(self, root: Path, server: subprocess.Popen[bytes]) -> None:
         self.path, self.backing, self._faults = root / "mount", root / "backing", root / "faults"
         self._server = server
 
     def hang_at_next(self, operation: str) -> None:
-        """The server stops in the middle of its next "read" or "write", until `resume`."""
+        """Make the server hang in its next "read" or "write", until `resume`."""
         (self._faults / f"hang-at-{operation}").touch()
 
     def wait_until(self, event: str) -> None:
@@ -41,7 +41,7 @@ class FuseMount:
         self._server.send_signal(signal.SIGCONT)
 
     def detach(self) -> None:
-        """Unmount, if it is mounted, without waiting for the server."""
+        """Unmount, if mounted, without waiting for the server."""
         command = ["umount", "--lazy", "--no-canonicalize", str(self.path)]
         subprocess.run(command, capture_output=True, check=False)
 
@@ -62,9 +62,9 @@ class FuseMount:
 
 @contextmanager
 def fuse_mount(root: Path, *, group: int | None = None) -> Iterator[FuseMount]:
-    """Mount below `root`; always unmounts.
+    """Mount under `root` for the duration of the block.
 
-    :param group: mount as this group, which closes the mount to processes of any other.
+    :param group: mount as this group, which denies access to processes of any other group.
     """
     directories = [root / name for name in ("backing", "mount", "faults")]
     for directory in directories:

@@ -1,4 +1,7 @@
-"""`python -m tests.support.fuse_server BACKING MOUNT FAULTS [GID]`: see `fuse_mount`."""
+"""The FUSE server behind `tests.support.fuse_mount`.
+
+python -m tests.support.fuse_server BACKING MOUNT FAULTS [GID]
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ _STAT = ("st_mode", "st_size", "st_nlink", "st_uid", "st_gid")
 
 
 class Passthrough:
-    """Shows a directory. The files in `faults` say what goes wrong."""
+    """Mirrors a directory. The files in `faults` select the faults to inject."""
 
     use_ns = True
 
@@ -54,7 +57,7 @@ class Passthrough:
         return os.open(self._real(path), flags)
 
     def flush(self, path: str, fh: int) -> None:
-        """Without this method, the kernel would stop asking when a descriptor is closed."""
+        """Do nothing. Without this method, the kernel would stop sending FLUSH on close."""
 
     def release(self, path: str, fh: int) -> None:
         os.close(fh)

@@ -1,7 +1,7 @@
-"""A daemon that does not wait as long as a real one."""
+"""A prelude that shortens a daemon's stream intervals."""
 
 HASTY = """
 import functools, blixard.daemon.listeners as listeners
 listeners.Limits = functools.partial(listeners.Limits, quiet_seconds=0.2, head_seconds=0.1)
 """
-"""A prelude by which quiet streams speak often."""
+"""Makes idle streams send keepalives more often."""

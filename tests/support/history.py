@@ -1,4 +1,4 @@
-"""Earlier versions of the program, from this repository's history."""
+"""Extracts earlier versions of Blixard from this repository's history."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from tests.support.daemon import ROOT
 
 
 def has(commit: str) -> bool:
-    """Whether the history is there, and goes back so far."""
+    """Return whether this checkout has a Git history that contains the commit."""
     asked = ["git", "-C", ROOT, "cat-file", "-e", f"{commit}^{{commit}}"]
     known = subprocess.run(asked, capture_output=True, check=False).returncode == 0
     return known and (ROOT / ".git").exists()
 
 
 def program_of(commit: str, directory: Path, *folders: str) -> Path:
-    """Put the package as it was at `commit` into a new directory, for `DaemonProcess.program`.
+    """Extract the package at `commit` into a new directory, for `DaemonProcess.program`.
 
-    :param folders: what to put there instead.
+    Skips the test if the commit is not available.
 
-    Skips the test where the history does not go back so far, or is not there.
+    :param folders: directories to extract instead of the package.
     """
     if not has(commit):
         pytest.skip(f"commit {commit} is not in this checkout's history")

@@ -1,5 +1,7 @@
-"""Nodes that have a store each and share the log of one whole node; images are copied from store to
-store, chunk by chunk."""
+"""Nodes that each have an image store and share the log of one complete node.
+
+Images are copied directly between the stores, chunk by chunk.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +31,9 @@ from tests.support.node import InProcessNode
 
 
 class StoreMover:
-    """An ImageMover that reads the stores of the other nodes. Those in `away` cannot be reached.
+    """An ImageMover that reads the other nodes' stores. Nodes in `away` are unreachable.
 
-    `orders` are all that came; while `gate` is not set, each transfer waits at its half.
+    `orders` records all fetch requests. While `gate` is not set, each transfer pauses halfway.
     """
 
     def __init__(self, node: str, stores: dict[str, ImageStore]) -> None:
@@ -52,7 +54,7 @@ class StoreMover:
                 yield transfer
 
     async def _fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
-        giver = next((one for one in order.holders if one not in self.away), None)
+        giver = next((holder for holder in order.holders if holder not in self.away), None)
         if giver is None:
             raise BlixardError(Code.UNAVAILABLE, f"none of {', '.join(order.holders)} answers")
         stored = await asyncio.to_thread(open_stored, self._stores[giver].root, order.sha256)
@@ -89,7 +91,7 @@ class StoreMover:
             stored.close()
 
     async def ask(self, node: str, request: Value) -> Value:
-        """What another node says of its copies; see services.core.Ask."""
+        """Answer a query for another node's image replicas; see blixard.services.core.Ask."""
         if not isinstance(request, r.ListVmImageCopiesRequest):
             raise BlixardError(Code.UNAVAILABLE, f"{node} has no services")
         whole = await self.confirm(request.sha256, (node,))
@@ -97,9 +99,9 @@ class StoreMover:
         return r.ListVmImageCopiesReply(node=node, copies=copies)
 
     async def confirm(self, sha256: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
-        """Ask the stores of the nodes that can be reached."""
-        found = [one for one in nodes if one not in self.away]
-        return tuple([one for one in found if await self._stores[one].is_sound(sha256)])
+        """Return the reachable nodes whose store has an intact replica."""
+        found = [node for node in nodes if node not in self.away]
+        return tuple([node for node in found if await self._stores[node].is_sound(sha256)])
 
     def transfers(self) -> tuple[Transfer, ...]:
         return tuple(self._running.values())
@@ -111,7 +113,7 @@ class StoreMover:
 
 
 class ImageNode:
-    """A node that has nothing but images."""
+    """A node that handles only images."""
 
     def __init__(self, name: str, log: InProcessNode, root: Path, stores: dict[str, ImageStore]):
         self.name = name
@@ -131,7 +133,7 @@ class ImageNode:
         self.loop: ImageLoop | None = None
 
     async def start(self, **labels: str) -> None:
-        """Join, and begin to look after the images."""
+        """Join the cluster and start the image loop."""
         await self.store.open()
         await self._log.join(int(self.name[1:]))
         me = NodeRecord(name=self.name, memory_mib=8192, labels=labels, level=c.FEATURE_LEVEL)
@@ -153,7 +155,7 @@ class ImageNode:
 
 @asynccontextmanager
 async def image_nodes(first: InProcessNode, *names: str) -> AsyncIterator[dict[str, ImageNode]]:
-    """Nodes beside a whole one, n1; all of them fetch from each other."""
+    """Add image nodes next to the complete node n1. All nodes can fetch from each other."""
     stores = {"n1": first.images}
     first.node.image_mover = mover = StoreMover("n1", stores)
     first.node.ask = mover.ask

@@ -1,4 +1,4 @@
-"""Whole hosts for tests: a lab of scripts/lab under a name of its own."""
+"""Wraps a named lab of scripts/lab, for tests that need complete hosts."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support.daemon import ROOT
 
-TIMEOUT_S = 1800  # the first lab on a machine makes what the hosts consist of
+TIMEOUT_S = 1800  # the first lab on a machine also builds the hosts' file systems
 
 
 class Lab:
@@ -18,13 +18,13 @@ class Lab:
         self.directory = ROOT / ".lab" / name
 
     def __call__(self, *words: str) -> str:
-        """Standard output; a failure raises with what the script said."""
+        """Run the script and return its standard output. A failure raises with the output."""
         done = self.attempt(*words)
         assert done.returncode == 0, f"scripts/lab {' '.join(words)}: {done.stdout}{done.stderr}"
         return done.stdout
 
     def attempt(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """The finished script, whatever it ended with."""
+        """Run the script and return the result, even if it failed."""
         return subprocess.run(
             [ROOT / "scripts" / "lab", "--name", self.name, *words],
             stdin=subprocess.DEVNULL,
@@ -35,14 +35,14 @@ class Lab:
         )
 
     def on(self, host: str, command: str) -> str:
-        """What a shell command on a host prints."""
+        """Run a shell command on a host and return its output."""
         return self("ssh", host, command).strip()
 
     def status(self) -> dict[str, str]:
-        """Each host's line of the table, its columns parted by one space."""
+        """Return each host's status line, with columns separated by one space."""
         lines = (" ".join(line.split()) for line in self("status").splitlines()[1:])
         return {line.split()[0]: line for line in lines if line.startswith("node")}
 
     def disk(self, host: str) -> Path:
-        """What the host has written, as this machine sees it."""
+        """Return the local path of the files that the host has written."""
         return self.directory / "hosts" / host / "disk"

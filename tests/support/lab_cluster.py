@@ -1,4 +1,4 @@
-"""One cluster of a lab's hosts, for tests that take them away."""
+"""A cluster on a lab's hosts, for tests of host failures."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SECONDS = 300
 
 
 def wait_until(holds: Callable[[], object]) -> None:
-    """Ask until it is so."""
+    """Poll until `holds` returns a true value."""
     deadline = time.monotonic() + SECONDS
     while not holds():
         assert time.monotonic() < deadline
@@ -27,10 +27,10 @@ def wait_until(holds: Callable[[], object]) -> None:
 
 
 class LabCluster:
-    """The cluster that the first host founds; each method is for a lab that is up.
+    """The cluster that the first host bootstraps. All methods require a running lab.
 
-    :param names: of the hosts that are to be its members.
-    :param directory: for the CA's certificate.
+    :param names: the hosts that become members.
+    :param directory: where to store the CA certificate.
     """
 
     def __init__(self, lab: Lab, names: tuple[str, ...], directory: Path) -> None:
@@ -46,54 +46,58 @@ class LabCluster:
         self._credentials = Credentials(token=token, ca_file=str(ca))
 
     def invitation(self, *options: str) -> str:
-        """An enrolment token."""
+        """Create an enrolment token."""
         return self.lab.on(self.names[0], f"blixard cluster token create {' '.join(options)}")
 
     def join(self, name: str) -> None:
-        """Have a host join that is alone, or was removed."""
-        said = attempt_to_join(self.lab, name, self.invitation(), self.names[0])
-        assert not said, said
+        """Join a standalone or removed host to the cluster."""
+        error = attempt_to_join(self.lab, name, self.invitation(), self.names[0])
+        assert not error, error
 
     def members(self, name: str) -> list[dict[str, Any]]:
-        """The members as one host sees them."""
+        """Return the members as reported by one host."""
         status = json.loads(self.lab.on(name, "blixard cluster status -o json"))
         found: list[dict[str, Any]] = status["members"]
         return found
 
     def leader(self, seen_by: str = "") -> str:
-        """Who leads, as one host sees it; '' while nobody does."""
+        """Return the leader as reported by one host, or '' if there is none."""
         members = self.members(seen_by or self.names[0])
-        return next((one["name"] for one in members if one["leads"]), "")
+        return next((member["name"] for member in members if member["leads"]), "")
 
     def settle(self) -> None:
-        """Wait until each member has its vote, and what the others have."""
+        """Wait until every member is a voter and has caught up."""
 
         def whole() -> bool:
             found = self.lab.attempt("ssh", self.names[0], "blixard cluster status -o json")
             if found.returncode:
                 return False
             members = json.loads(found.stdout)["members"]
-            ready = {one["name"] for one in members if one["votes"] and one["state"] == "ready"}
-            return ready == set(self.names) and any(one["leads"] for one in members)
+            ready = {
+                member["name"]
+                for member in members
+                if member["votes"] and member["state"] == "ready"
+            }
+            return ready == set(self.names) and any(member["leads"] for member in members)
 
         wait_until(whole)
 
     def load(self) -> Load:
-        """Clients on this machine, which ask all members."""
+        """Return a load whose clients run on this machine and call all members."""
         return Load({name: self._wire(name) for name in self.names})
 
     def _wire(self, name: str) -> Endpoint:
         return open_wire(parse(f"https://{self._addresses[name]}:8001"), self._credentials)
 
     async def check(self, load: Load) -> None:
-        """What a load had acknowledged is there, whichever member is asked."""
+        """Assert that every member has all the writes that were acknowledged to the load."""
         for name in self.names:
             async with AsyncClient(wire=self._wire(name)) as client:
                 await load.check(client)
 
 
 def attempt_to_join(lab: Lab, name: str, token: str, member: str) -> str:
-    """Why a host cannot join; '' where it has."""
+    """Try to join a host. Return the error text, or '' on success."""
     join = f"echo '{token}' | blixard cluster join {member}:8001 --token-file -"
     done = lab.attempt("ssh", name, join)
     return done.stderr if done.returncode else ""

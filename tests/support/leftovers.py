@@ -1,7 +1,7 @@
-"""What killed test runs left in libvirt: domains whose names the next run needs.
+"""Removes libvirt domains that killed test runs left behind.
 
-A run that ends by itself leaves nothing. One that was killed, with the whole machine perhaps, left
-its domains defined, and a daemon rightly refuses to take the name of somebody else's domain.
+A run that ends normally leaves nothing. A killed run leaves its domains defined. The next run needs
+their names, and a daemon refuses to reuse the name of a domain that it does not own.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from tests.support.daemon import SCRATCH_PREFIX
 
 
 def virsh(*words: str) -> str:
-    """What virsh prints; empty where it fails."""
+    """Run virsh and return its output, which is empty on failure."""
     command = ["virsh", "-c", "qemu:///system", *words]
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
 def remove_domains(root: Path) -> None:
-    """Remove every domain whose files lie below a directory."""
+    """Remove every domain that has files under `root`."""
     for uuid in virsh("list", "--all", "--uuid").split():
         if f"{root}/" in virsh("dumpxml", uuid):
             remove_domain(uuid)
@@ -35,7 +35,7 @@ def remove_domain(uuid: str) -> None:
 
 
 def remove_leftovers() -> None:
-    """Remove the domains below scratch directories that nobody holds any more."""
+    """Remove the domains under scratch directories that are no longer locked."""
     mine = re.compile(re.escape(f"{tempfile.gettempdir()}/{SCRATCH_PREFIX}") + r"[^/'\"]+")
     for uuid in virsh("list", "--all", "--uuid").split():
         found = mine.search(virsh("dumpxml", uuid))
@@ -44,7 +44,7 @@ def remove_leftovers() -> None:
 
 
 def in_use(directory: Path) -> bool:
-    """Whether a process holds a scratch directory."""
+    """Return whether a process holds the lock of a scratch directory."""
     try:
         lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:

@@ -1,17 +1,19 @@
-"""Whether a concurrent history could have come from one object that does one thing at a time.
+"""Checks whether a concurrent history is linearizable.
 
     violation = check(operations, Register())
     assert violation is None, violation
 
-The search is Wing and Gong's in Lowe's just-in-time form: it follows the calls and answers in time,
-and keeps every state that the object may be in, with the calls that have taken effect before
-their answer. Each key is an object of its own.
+The search is Wing and Gong's, in Lowe's just-in-time form. It processes calls and responses in time
+order, and keeps every possible state of the object together with the calls that took effect before
+their response. Such a combination is a configuration (`_Way`). Each key is a separate object.
 
-A call without an answer may take effect at any later time, or never. So it stays open for ever, and
-what keeps the search small is to follow no way that another one makes superfluous: of two ways to
-the same state, the one that has used up fewer of such calls can do all that the other can; equal
-ones among them are used in the order in which they were made; and a read whose answer fits takes
-effect at once, since that costs nothing.
+A call without a response (a lost call) may take effect at any later time, or never, so it stays
+open forever. Three rules keep the search small:
+
+- Of two configurations with the same state, keep the one that has used a subset of the other's lost
+  calls, because it allows every continuation that the other allows.
+- Equal lost calls take effect in the order in which they were made.
+- A read whose response matches takes effect immediately, because it changes nothing.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ _Numbers: TypeAlias = frozenset[int]
 
 
 class Unknown:
-    """The answer that never came."""
+    """The response of a lost call."""
 
     def __repr__(self) -> str:
         return "unknown"
@@ -37,9 +39,9 @@ UNKNOWN = Unknown()
 
 @dataclass(frozen=True, kw_only=True)
 class Operation:
-    """One call on the object `key`, from `begun` to `ended` on one clock.
+    """One call on the object `key`, from `begun` to `ended` on a common clock.
 
-    `answer` is UNKNOWN where none came; then `ended` says nothing.
+    `answer` is UNKNOWN for a lost call, and `ended` is then meaningless.
     """
 
     key: str
@@ -51,57 +53,61 @@ class Operation:
 
 
 class Model(Protocol):
-    """What the object does when it does one thing at a time."""
+    """The sequential specification of an object."""
 
     @property
     def initial(self) -> State:
-        """The state at first."""
+        """The initial state."""
         ...
 
     def step(self, state: State, call: Hashable, answer: Hashable) -> Iterable[State]:
-        """The states it may be in after that call, if it answers like this: none if it cannot.
+        """Return the possible states after a call with this response; none if it is impossible.
 
-        With the answer UNKNOWN, those after any answer.
+        With the response UNKNOWN, return the states after any response.
         """
         ...
 
     def reads(self, call: Hashable, answer: Hashable) -> bool:
-        """Whether the call, answered like this, changed nothing."""
+        """Return whether the call, given this response, changed nothing."""
         ...
 
     def simplified(self, operations: Sequence[Operation]) -> Sequence[Operation]:
-        """The same history as far as answers can tell, with more calls that are equal."""
+        """Return an equivalent history in which more calls compare equal."""
         ...
 
 
 @dataclass(frozen=True)
 class Violation:
-    """No order explains the answer of `operation`. `states`: all that were possible before it."""
+    """No order explains the response of `operation`. `states` were possible before it."""
 
     operation: Operation
     states: tuple[State, ...]
 
     def __str__(self) -> str:
-        one = self.operation
+        op = self.operation
         return (
-            f"{one.client} asked {one.key} for {one.call} and was told {one.answer}; "
+            f"{op.client} asked {op.key} for {op.call} and was told {op.answer}; "
             f"possible were the states {', '.join(map(str, self.states))}"
         )
 
 
 def check(operations: Iterable[Operation], model: Model) -> Violation | None:
-    """The first violation in time, or None where the history is linearizable."""
+    """Return the earliest violation, or None if the history is linearizable."""
     by_key: dict[str, list[Operation]] = defaultdict(list)
     for operation in operations:
         by_key[operation.key].append(operation)
-    found = [violation for one in by_key.values() if (violation := _Object(one, model).violation())]
+    found = [
+        violation
+        for history in by_key.values()
+        if (violation := _Object(history, model).violation())
+    ]
     return min(found, key=lambda violation: violation.operation.ended, default=None)
 
 
 class _Way(NamedTuple):
-    """A state, and the open calls that had taken effect on the way there.
+    """A configuration: a state, and the open calls that have already taken effect.
 
-    `answered` are calls whose answer is still to come, `lost` those that never get one.
+    `answered` are calls whose response is still to come, and `lost` are calls that never get one.
     """
 
     state: State
@@ -110,13 +116,13 @@ class _Way(NamedTuple):
 
 
 class _Ways:
-    """The ways that are worth following."""
+    """A set of configurations in which none makes another redundant."""
 
     def __init__(self) -> None:
         self._lost: dict[tuple[State, _Numbers], list[_Numbers]] = {}
 
     def add(self, way: _Way) -> bool:
-        """Whether the way is new; not so where another one does as well with fewer lost calls."""
+        """Add a configuration. Return False if an equivalent one has used no other lost calls."""
         kept = self._lost.setdefault((way.state, way.answered), [])
         if any(lost <= way.lost for lost in kept):
             return False
@@ -139,10 +145,10 @@ class _Object:
         self._reads: set[int] = set()
         self._changes: set[int] = set()
         self._lost: dict[Hashable, list[int]] = defaultdict(list)
-        """What is open: reads and changes whose answer will come, and equal lost calls by age."""
+        """The open calls: reads and writes that await a response, and equal lost calls by age."""
 
     def violation(self) -> Violation | None:
-        """The first answer that cannot be, if there is one."""
+        """Return the first impossible response, or None."""
         ways = [_Way(self._model.initial, frozenset(), frozenset())]
         for number, ends in _events(self._operations):
             if not ends:
@@ -158,21 +164,21 @@ class _Object:
         return None
 
     def _open(self, number: int) -> None:
-        one = self._operations[number]
-        if self._model.reads(one.call, one.answer):
+        operation = self._operations[number]
+        if self._model.reads(operation.call, operation.answer):
             self._reads.add(number)
-        elif one.answer is UNKNOWN:
-            self._lost[one.call].append(number)
+        elif operation.answer is UNKNOWN:
+            self._lost[operation.call].append(number)
         else:
             self._changes.add(number)
 
     def _answered(self, ways: Iterable[_Way], number: int) -> list[_Way]:
-        """The ways on which call `number` has taken effect, now that its answer is there.
+        """Return the configurations in which call `number`, now answered, has taken effect.
 
-        What else is open takes effect before it, or later: that is for later answers to decide.
+        Other open calls may take effect before or after it. Later responses decide which.
         """
         seen, after = _Ways(), _Ways()
-        # Fewest lost calls first, so that a way is met before those that it makes superfluous.
+        # Sort by the number of lost calls, so that redundant configurations come later.
         level = sorted(ways, key=lambda way: len(way.lost))
         while level:
             following: list[_Way] = []
@@ -185,7 +191,7 @@ class _Object:
         return self._laziest(after)
 
     def _laziest(self, ways: Iterable[_Way]) -> list[_Way]:
-        """Without the ways on which lost calls took effect that might as well do so later."""
+        """Drop configurations that applied lost calls which could equally take effect later."""
         kept: list[_Way] = []
         for way in sorted(ways, key=lambda way: len(way.lost)):
             if not any(self._leads_to(earlier, way) for earlier in kept):
@@ -193,7 +199,7 @@ class _Object:
         return kept
 
     def _leads_to(self, earlier: _Way, way: _Way) -> bool:
-        """Whether nothing but lost calls, as they were made, lie between two ways."""
+        """Return whether `way` follows from `earlier` by only lost calls, in call order."""
         if earlier.answered != way.answered or not earlier.lost < way.lost:
             return False
         states = {earlier.state}
@@ -202,7 +208,7 @@ class _Object:
         return way.state in states
 
     def _with_reads(self, way: _Way) -> _Way:
-        """The same way, with every open read that fits here."""
+        """Return the configuration with all matching open reads applied."""
         fitting = [
             number
             for number in self._reads - way.answered
@@ -211,7 +217,7 @@ class _Object:
         return way._replace(answered=way.answered.union(fitting)) if fitting else way
 
     def _next(self, way: _Way) -> Iterator[_Way]:
-        """The ways that are one call longer."""
+        """Yield the configurations that apply one more call."""
         state, answered, lost = way
         for number in (self._changes | self._reads) - answered:
             for then in self._step(state, number):
@@ -224,16 +230,16 @@ class _Object:
                         yield _Way(then, answered, lost | {oldest})
 
     def _step(self, state: State, number: int) -> Iterable[State]:
-        one = self._operations[number]
-        return self._model.step(state, one.call, one.answer)
+        operation = self._operations[number]
+        return self._model.step(state, operation.call, operation.answer)
 
 
 def _events(operations: Sequence[Operation]) -> list[tuple[int, bool]]:
-    """(number, whether it ends), in time. What is simultaneous counts as concurrent."""
-    begins = [(one.begun, False, number) for number, one in enumerate(operations)]
+    """Return (number, is end) pairs in time order. Simultaneous calls count as concurrent."""
+    begins = [(operation.begun, False, number) for number, operation in enumerate(operations)]
     ends = [
-        (one.ended, True, number)
-        for number, one in enumerate(operations)
-        if one.answer is not UNKNOWN
+        (operation.ended, True, number)
+        for number, operation in enumerate(operations)
+        if operation.answer is not UNKNOWN
     ]
     return [(number, ending) for _, ending, number in sorted(begins + ends)]

@@ -1,4 +1,4 @@
-"""Links between two stores in one process, over a real pair of sockets."""
+"""Links image stores in one process through real socket pairs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.model.transfer import Carrier
 
 
 class Switchboard:
-    """Joins swarms by name. `wrap` may put something between the fetching side and its link."""
+    """Connects swarms by name. `wrap` can intercept the link on the fetching side."""
 
     def __init__(self) -> None:
         self.swarms: dict[str, Swarm] = {}
@@ -21,19 +21,19 @@ class Switchboard:
         self._threads: list[threading.Thread] = []
 
     def dial_from(self, node: str) -> Callable[[str, str], Link]:
-        """The `Dial` of a node."""
+        """Return the `Dial` function of a node."""
 
         def dial(peer: str, sha256: str) -> Link:
             if peer not in self.swarms:
                 raise LinkBroken(f"{peer} is not there")
-            here, there = socket.socketpair()
+            here, remote_end = socket.socketpair()
             thread = threading.Thread(
                 target=self._serve,
-                args=(peer, SocketLink(there, node, Carrier.LANE), sha256),
+                args=(peer, SocketLink(remote_end, node, Carrier.LANE), sha256),
                 daemon=True,
             )
             thread.start()
-            self._threads.append(thread)  # `close` may join it at once
+            self._threads.append(thread)  # append after starting: `close` may join it immediately
             return self.wrap(peer, SocketLink(here, peer, Carrier.LANE))
 
         return dial
@@ -42,7 +42,7 @@ class Switchboard:
         self.swarms[peer].serve(link, sha256)
 
     def close(self) -> None:
-        """End all swarms and what they serve."""
+        """Close all swarms and wait for the serving threads."""
         for swarm in self.swarms.values():
             swarm.close()
         for thread in self._threads:

@@ -1,13 +1,13 @@
-"""Clients that go on writing and reading while a test takes members of their cluster away.
+"""Clients that keep writing and reading while a test disrupts members of the cluster.
 
-    async with Load(wires) as load:          # a way to each member, by its name
-        await load.goes_on()                 # each client has made some rounds more
-        load.asked.remove("n1")              # nobody asks this one any more
+    async with Load(wires) as load:          # an endpoint for each member, by name
+        await load.goes_on()                 # each client completes a few more rounds
+        load.asked.remove("n1")              # stop sending calls to n1
         ...
-    await load.check(client)             # nothing that was acknowledged is lost
+    await load.check(client)                 # no acknowledged write is lost
 
-What each client writes through one member it reads through another. A call is repeated, at any
-member that is asked, until it is answered; every other failure is one of the test.
+Each client reads its writes back through an independently chosen member. A call is retried at any
+member in `asked` until it is answered. Any other failure fails the test.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ from blixard.schema.methods import Method
 from blixard.transport.endpoint import Endpoint
 
 PATIENCE_SECONDS = 300
-ATTEMPT_SECONDS = 10.0  # a member without power does not say that it is gone
+ATTEMPT_SECONDS = 10.0  # a powered-off member does not reset its connections
 CLIENTS = 3
 ROUNDS = 5
 
 
 class Load:
-    """The clients; an async context manager, whose end waits for their last calls."""
+    """An async context manager that runs the clients, and waits for their last calls on exit."""
 
     def __init__(self, wires: Mapping[str, Endpoint]) -> None:
         self._wires = wires
         self.asked = list(wires)
-        """The members that get calls."""
-        self._tag = random.randbytes(3).hex()  # there may have been another load before
+        """The members that receive calls."""
+        self._tag = random.randbytes(3).hex()  # distinguishes this load from earlier loads
         self._rounds = [0] * CLIENTS
         self._ending = False
         self._stack = AsyncExitStack()
@@ -59,15 +59,15 @@ class Load:
         await self._stack.__aexit__(*exc)  # type: ignore[arg-type]
 
     async def goes_on(self, rounds: int = ROUNDS) -> None:
-        """Wait until each client has made so many rounds more."""
+        """Wait until each client has completed `rounds` more rounds."""
         wanted = [done + rounds for done in self._rounds]
         async with asyncio.timeout(PATIENCE_SECONDS):
             while any(done < least for done, least in zip(self._rounds, wanted, strict=True)):
                 await asyncio.sleep(0.05)
 
     async def check(self, client: AsyncClient) -> None:
-        """Everything that was acknowledged is there, and nothing else that is the clients'."""
-        names = [one.name for one in await client.tokens() if one.name.startswith(self._tag)]
+        """Assert that the cluster has exactly the acknowledged writes of this load."""
+        names = [token.name for token in await client.tokens() if token.name.startswith(self._tag)]
         assert sorted(names) == sorted(
             self._mark(number, done)
             for number, rounds in enumerate(self._rounds)
@@ -75,18 +75,18 @@ class Load:
         )
 
     async def begin(self, client: AsyncClient, number: int) -> None:
-        """Make what a client works on."""
+        """Create the resources that a client works on. A hook for subclasses."""
 
     async def round(self, one: AsyncClient, other: AsyncClient, number: int, mark: str) -> None:
-        """Write by one client what is read by another; `mark` is new each time."""
+        """Write through one client and read through the other. `mark` is unique per round."""
         await one.create_token(mark, Role.VIEWER)
         assert mark in {token.name for token in await other.tokens()}
 
     async def _work(self, number: int) -> None:
-        one, other = (_client(_Anyone(self._wires, self.asked)) for _ in range(2))
-        await self.begin(one, number)
+        writer, other = (_client(_Anyone(self._wires, self.asked)) for _ in range(2))
+        await self.begin(writer, number)
         while not self._ending:
-            await self.round(one, other, number, self._mark(number, self._rounds[number] + 1))
+            await self.round(writer, other, number, self._mark(number, self._rounds[number] + 1))
             self._rounds[number] += 1
 
     def _mark(self, number: int, done: int) -> str:
@@ -99,7 +99,7 @@ def _client(wire: Endpoint) -> AsyncClient:
 
 
 class _Anyone:
-    """An `Endpoint` that asks some member, another one with each attempt."""
+    """An `Endpoint` that sends each attempt to a random member."""
 
     def __init__(self, wires: Mapping[str, Endpoint], asked: list[str]) -> None:
         self._wires = wires
@@ -131,4 +131,4 @@ class _Anyone:
         raise AssertionError(method)
 
     async def close(self) -> None:
-        """The wires are the load's."""
+        """Do nothing, because the Load owns the endpoints."""

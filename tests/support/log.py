@@ -1,4 +1,4 @@
-"""What a stopped node's log leads to, read without an engine."""
+"""Replays a stopped node's log without a Raft engine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ M = TypeVar("M", bound=StateMachine)
 
 
 def replayed(directory: Path, machine: M) -> M:
-    """Bring ``machine``, which is empty, to the end of the log of a cluster of one."""
+    """Apply the snapshot and log of a single-node cluster to the empty ``machine``."""
     store = RaftStore.open(directory)
     try:
         newest = store.newest

@@ -1,4 +1,4 @@
-"""Descriptions of machines in the form that Proxmox, VMware and virt-manager write."""
+"""Sample VM descriptions in the formats of Proxmox, VMware and virt-manager."""
 
 from __future__ import annotations
 
@@ -141,18 +141,21 @@ OVF = f"""\
 DATA = b"the books of 2026".ljust(3 << 20, b"\0")
 VARIABLES = struct.pack("<32xQ4s", VARIABLES_BYTES, b"_FVH").ljust(VARIABLES_BYTES, b"\xff")
 TPM_STATE = struct.pack(">BBHHI", 2, 1, 10, 0, 14) + b"keys"
-"""These two have the headers of the real ones, for where nothing runs."""
+"""VARIABLES and TPM_STATE have only valid headers, for tests that run no guest."""
 
 
 def convert(source: Path, target: Path, format_: str) -> Path:
-    """A disk in another format; a vmdk as VMware exports it."""
+    """Convert a disk to another format. A vmdk is stream-optimized, as VMware exports it."""
     options = ("-o", "subformat=streamOptimized") if format_ == "vmdk" else ()
     subprocess.run(("qemu-img", "convert", "-O", format_, *options, source, target), check=True)
     return target
 
 
 def exported(directory: Path, system: Path) -> Path:
-    """The files of `OVF` as ovftool leaves them, with `system` as the first disk; the .ovf."""
+    """Write `OVF` and its files as ovftool does, with `system` as the first disk.
+
+    Return the path of the .ovf file.
+    """
     (directory / "data").write_bytes(DATA)
     files = (
         convert(system, directory / "shop-disk1.vmdk", "vmdk"),
@@ -160,7 +163,7 @@ def exported(directory: Path, system: Path) -> Path:
     )
     (directory / "shop.nvram").write_bytes(b"MRVN")
     sums = (
-        f"SHA256({one.name})= {hashlib.sha256(one.read_bytes()).hexdigest()}\n" for one in files
+        f"SHA256({file.name})= {hashlib.sha256(file.read_bytes()).hexdigest()}\n" for file in files
     )
     (directory / "shop.mf").write_text("".join(sums))
     (directory / "shop.ovf").write_text(OVF, encoding="utf-8")
@@ -168,13 +171,13 @@ def exported(directory: Path, system: Path) -> Path:
 
 
 def ova(directory: Path, *names: str) -> bytes:
-    """What `exported` has left, packed; or these files of it, in this order."""
+    """Pack the files written by `exported` as an OVA, or only `names` in the given order."""
     names = names or ("shop.ovf", "shop.mf", "shop-disk1.vmdk", "shop data.vmdk", "shop.nvram")
     return packed(*((name, (directory / name).read_bytes()) for name in names))
 
 
 def on_proxmox(root: Path, system: Path, variables: Path, tpm: bytes) -> Path:
-    """The files of `PROXMOX` as on its host, below `root`; the configuration."""
+    """Write the files of `PROXMOX` under `root` in Proxmox's layout. Return the config path."""
     images, conf = root / "var/lib/vz/images/104", root / "etc/pve/qemu-server/104.conf"
     for directory in (images, conf.parent):
         directory.mkdir(parents=True)
@@ -187,7 +190,7 @@ def on_proxmox(root: Path, system: Path, variables: Path, tpm: bytes) -> Path:
 
 
 def holds_data(volume: Path, scratch: Path) -> bool:
-    """Whether a volume's file has `DATA`, and nothing else."""
+    """Return whether a volume's content equals `DATA`."""
     command = ("qemu-img", "convert", "-U", "-f", "qcow2", "-O", "raw", volume, scratch / "read")
     subprocess.run(command, check=True)
     return (scratch / "read").read_bytes() == DATA

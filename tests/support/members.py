@@ -1,4 +1,4 @@
-"""Certificates of a cluster's members, from a CA made for a test."""
+"""Issues member certificates from a test CA."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CLUSTER = "c1"
 
 
 def member(number: int, *, cluster: str = CLUSTER) -> NodeIdentity:
-    """Node ``nNUMBER``."""
+    """Return the identity of node ``nNUMBER``."""
     return NodeIdentity(cluster_id=cluster, name=f"n{number}", number=number)
 
 
@@ -32,12 +32,12 @@ class Authority:
     def issue(
         self, who: NodeIdentity, *, ends_in: datetime.timedelta = datetime.timedelta(days=1)
     ) -> NodeCredentials:
-        """A new key and certificate of a member. `ends_in`: how long it is valid, or was."""
+        """Issue a member's key and certificate. A negative `ends_in` makes it already expired."""
         names = [x509.DNSName(who.host), x509.UniformResourceIdentifier(who.uri)]
         return self._issue(who.name, names, ends_in)
 
     def issue_client(self, name: str) -> NodeCredentials:
-        """A new key and certificate of somebody who is no member."""
+        """Issue a key and certificate for a client that is not a member."""
         return self._issue(name, [x509.DNSName(name)], datetime.timedelta(days=1))
 
     def _issue(
@@ -76,7 +76,7 @@ class Authority:
 
 @cache
 def authority(name: str = "ours") -> Authority:
-    """One CA for each name, made once in a process."""
+    """Return a CA, cached per name for the process."""
     return Authority()
 
 

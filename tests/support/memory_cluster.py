@@ -1,4 +1,4 @@
-"""A cluster in memory behind the real wires: the far side of client and command tests."""
+"""An in-memory cluster behind the real transports, for client and CLI tests."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ BOOT_LOG = b"Booting Linux\r\nlogin: "
 
 
 class MemoryCluster:
-    """A Dispatcher. `scripted` errors are raised first, one a call; `calls` are all received."""
+    """A Dispatcher. Each call first raises the next `scripted` error. `calls` records all calls."""
 
     def __init__(self) -> None:
         self.vms: dict[str, Vm] = {}
@@ -73,7 +73,7 @@ class MemoryCluster:
         self.typed = b""
         self.moves_to = ""
         self.guests = FakeAgents(lambda name: self._vm(name).spec.name)
-        self.hold = asyncio.Event()  # never set: what waits for it waits until it is cancelled
+        self.hold = asyncio.Event()  # never set, so waiters block until they are cancelled
         self.held = asyncio.Event()  # set when something waits for `hold`
         self.cancelled = asyncio.Event()
 
@@ -152,7 +152,7 @@ class MemoryCluster:
         return b""
 
     def names(self) -> list[str]:
-        """The methods called, in order."""
+        """Return the names of the methods called, in order."""
         return [call.method.name for call in self.calls]
 
     def _received(self, call: Call) -> None:
@@ -271,13 +271,16 @@ class MemoryCluster:
 
     async def _rehearse(self, request: r.ApplyVmRequest) -> Value:
         assert request.dry_run
-        said = {Verdict.CHOSEN: "7.5 GiB of memory free, 1 VM", Verdict.REFUSED: "it is cordoned"}
+        reasons = {
+            Verdict.CHOSEN: "7.5 GiB of memory free, 1 VM",
+            Verdict.REFUSED: "it is cordoned",
+        }
         nodes = [
             NodeVerdict(node=f"demo{at}", verdict=verdict, reason=reason)
-            for at, (verdict, reason) in enumerate(said.items(), 1)
+            for at, (verdict, reason) in enumerate(reasons.items(), 1)
         ]
-        there = self.vms.get(request.spec.name)
-        return r.ApplyVmReply(changed=True, vm=there, nodes=() if there else tuple(nodes))
+        existing = self.vms.get(request.spec.name)
+        return r.ApplyVmReply(changed=True, vm=existing, nodes=() if existing else tuple(nodes))
 
     async def _start(self, request: Any) -> Value:
         return self._state(request.name, VmState.STARTING)
@@ -327,7 +330,7 @@ class MemoryCluster:
             await self._until_cancelled()
 
     async def _typed_console(self, call: Call) -> AsyncIterator[Value]:
-        """A guest with a shell; its session ends when it is told to power off."""
+        """Simulate a guest's shell. The session ends on the ``poweroff`` command."""
         assert isinstance(call.request, r.ConsoleInput) and call.inputs is not None
         self._vm(call.request.name)
         shell = Shell()
@@ -355,7 +358,7 @@ class MemoryCluster:
         return r.CopyToVmReply(size_bytes=file.size_bytes, mode=file.mode, sha256=file.sha256)
 
     async def _display(self, call: Call) -> AsyncIterator[Value]:
-        """A screen that hangs up where its viewer talks nonsense."""
+        """Simulate a VNC display that disconnects on a protocol error."""
         assert isinstance(call.request, r.DisplayInput) and call.inputs is not None
         self._vm(call.request.name)
         display = RfbServer(call.request.name)
@@ -429,7 +432,7 @@ class MemoryCluster:
 
     def _snapshot_reply(self, name: str, snapshot: str) -> r.VmSnapshotReply:
         vm = self._vm(name)
-        found = next((one for one in vm.snapshots if one.name == snapshot), None)
+        found = next((candidate for candidate in vm.snapshots if candidate.name == snapshot), None)
         return r.VmSnapshotReply(changed=True, snapshot=found, vm=vm)
 
     async def _create_snapshot(self, request: r.CreateVmSnapshotRequest) -> Value:
@@ -441,9 +444,11 @@ class MemoryCluster:
 
     async def _delete_snapshot(self, request: r.DeleteVmSnapshotRequest) -> Value:
         kept = self._vm(request.name).snapshots
-        if request.snapshot not in [one.name for one in kept]:
+        if request.snapshot not in [snapshot.name for snapshot in kept]:
             raise BlixardError(Code.NOT_FOUND, f"no snapshot {request.snapshot}", field="snapshot")
-        self._snapshots(request.name, *(one for one in kept if one.name != request.snapshot))
+        self._snapshots(
+            request.name, *(snapshot for snapshot in kept if snapshot.name != request.snapshot)
+        )
         return self._snapshot_reply(request.name, request.snapshot)
 
     async def _revert(self, request: r.RevertVmSnapshotRequest) -> Value:
@@ -464,8 +469,10 @@ class MemoryCluster:
         self._snapshots(
             request.name,
             *(
-                msgspec.structs.replace(one, **taken) if one.name == request.snapshot else one
-                for one in kept
+                msgspec.structs.replace(snapshot, **taken)
+                if snapshot.name == request.snapshot
+                else snapshot
+                for snapshot in kept
             ),
         )
         return self._snapshot_reply(request.name, request.snapshot)

@@ -1,4 +1,4 @@
-"""Copies of images in a cluster in memory: they are there as soon as they are asked for."""
+"""Image replicas of the in-memory cluster. Replicas exist as soon as they are requested."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ UNDER_WAY = r.ImageTransfer(
 
 
 class MemoryImageCopies:
-    """Handlers by name. `transfers` are what a watcher sees, one after the other."""
+    """Handlers by method name. A watcher receives the items of `transfers` in order."""
 
     def __init__(self, images: dict[tuple[str, str], Image]) -> None:
         self._images = images
@@ -76,7 +76,7 @@ class MemoryImageCopies:
 
     async def _drop(self, request: r.DropVmImageCopyRequest) -> r.ImageReply:
         image = self._images[request.name, request.version]
-        left = tuple(one for one in image.holders if one != (request.node or "demo1"))
+        left = tuple(holder for holder in image.holders if holder != (request.node or "demo1"))
         self._images[request.name, request.version] = new = replace(image, holders=left)
         return r.ImageReply(image=new, changed=True)
 

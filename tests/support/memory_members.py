@@ -1,5 +1,6 @@
-"""A log whose members are in one process: the state machine is real, and so are the rules of its
-configuration; who leads and who answers is said by the test.
+"""An in-process replicated log with the real state machine and configuration change rules.
+
+The test decides which member is the leader and which members are reachable.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from blixard.state.machine import StateMachine
 
 
 class MemoryLog:
-    """What all members share. `down` are those that do not answer."""
+    """The state shared by all members. `down` has the unreachable members."""
 
     def __init__(self, founder: int = 1) -> None:
         self.machine = StateMachine()
@@ -37,12 +38,12 @@ class MemoryLog:
         return self.machine.state
 
     def lead(self, node: int) -> None:
-        """Another member leads from now on; 0: nobody."""
+        """Make `node` the leader. 0 means no leader."""
         self.leader = node
         self.changes.advance(self.changes.value + 1)
 
     async def until(self, holds: Callable[[ConfState], bool], seconds: float = 60) -> None:
-        """Wait for a configuration."""
+        """Wait until the Raft configuration satisfies `holds`."""
         async with asyncio.timeout(seconds):
             async for _ in self.changes.watch():
                 if holds(self.configuration):

@@ -25,7 +25,7 @@ ROLES = (MemberRole.VOTER, MemberRole.LEARNER)
 
 
 class MemoryMembership:
-    """Handlers of MemberService. `demo1` alone is there, and leads."""
+    """Handlers of MemberService. Initially `demo1` is the only member and the leader."""
 
     def __init__(self) -> None:
         self.leader = "demo1"
@@ -124,12 +124,12 @@ class MemoryMembership:
         return await self._certificate(request)
 
     async def _locate(self, request: r.LocateMemberRequest) -> r.LocateMemberReply:
-        there = self._known(request.name).state is not MemberState.UNREACHABLE
-        if there:
+        reachable = self._known(request.name).state is not MemberState.UNREACHABLE
+        if reachable:
             self.members[request.name] = replace(
                 self.members[request.name], address=request.address
             )
-        return r.LocateMemberReply(error="" if there else f"cannot reach {request.address}")
+        return r.LocateMemberReply(error="" if reachable else f"cannot reach {request.address}")
 
     async def _transports(self, request: r.GetTransportStatusRequest) -> r.TransportStatusReply:
         return r.TransportStatusReply(

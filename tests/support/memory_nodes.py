@@ -1,4 +1,4 @@
-"""The nodes of a cluster in memory; what moves several VMs ends when somebody follows it."""
+"""Nodes of the in-memory cluster. A multi-VM operation advances only while it is followed."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ GIB = 1 << 30
 
 
 class MemoryNodes:
-    """`stuck` are VMs that cannot move, by name, each with the reason."""
+    """Handlers for nodes. `stuck` maps the name of each VM that cannot migrate to the reason."""
 
     def __init__(self, vms: dict[str, Vm], operations: dict[str, Operation]) -> None:
         self._vms = vms
@@ -52,26 +52,32 @@ class MemoryNodes:
             "BalanceCluster": self._balance,
         }
 
-    async def follow(self, one: Operation) -> AsyncGenerator[Operation, None]:
-        """One VM after the other; then it is over."""
-        for place, step in enumerate(one.steps):
+    async def follow(self, operation: Operation) -> AsyncGenerator[Operation, None]:
+        """Run the steps one at a time, then complete the operation, yielding each update."""
+        for place, step in enumerate(operation.steps):
             for state in (StepState.RUNNING, StepState.DONE):
                 if step.state is StepState.DONE:
                     continue
-                steps = (*one.steps[:place], replace(step, state=state), *one.steps[place + 1 :])
-                done = sum(each.bytes for each in steps if each.state is StepState.DONE)
-                one = replace(
-                    one,
+                steps = (
+                    *operation.steps[:place],
+                    replace(step, state=state),
+                    *operation.steps[place + 1 :],
+                )
+                done = sum(item.bytes for item in steps if item.state is StepState.DONE)
+                operation = replace(
+                    operation,
                     state=OperationState.TRANSFERRING,
                     steps=steps,
-                    progress=replace(one.progress, bytes_done=done),
+                    progress=replace(operation.progress, bytes_done=done),
                 )
-                self._operations[one.id] = one
-                yield one
-        since_ms = one.created_at_ms + 93_000
-        one = replace(one, state=OperationState.COMPLETED, since_ms=since_ms, message="all is well")
-        self._operations[one.id] = one
-        yield one
+                self._operations[operation.id] = operation
+                yield operation
+        since_ms = operation.created_at_ms + 93_000
+        operation = replace(
+            operation, state=OperationState.COMPLETED, since_ms=since_ms, message="all is well"
+        )
+        self._operations[operation.id] = operation
+        yield operation
 
     def _known(self, name: str) -> Node:
         if name not in self.nodes:
@@ -94,9 +100,11 @@ class MemoryNodes:
 
     async def _drain(self, request: r.DrainNodeRequest) -> r.PlanReply:
         self._known(request.name)
-        same = (one for one in self._operations.values() if one.source == request.name)
-        if not request.dry_run and (one := next(same, None)) is not None:
-            return r.PlanReply(operation=one)
+        same = (
+            existing for existing in self._operations.values() if existing.source == request.name
+        )
+        if not request.dry_run and (operation := next(same, None)) is not None:
+            return r.PlanReply(operation=operation)
         vms = [name for name, vm in self._vms.items() if vm.node == request.name]
         stuck = {name: why for name, why in self.stuck.items() if name in vms}
         if stuck and request.unmovable in {None, Unmovable.REFUSE}:
@@ -124,7 +132,7 @@ class MemoryNodes:
         )
         if not steps:
             return r.PlanReply(changed=True)
-        one = Operation(
+        operation = Operation(
             id="" if request.dry_run else f"{len(self._operations) + 10:08x}",
             kind=kind,
             progress=Progress(bytes_total=sum(step.bytes for step in steps)),
@@ -134,6 +142,6 @@ class MemoryNodes:
             steps=steps,
             **ends,
         )
-        if one.id:
-            self._operations[one.id] = one
-        return r.PlanReply(operation=one, changed=True, warnings=self.warnings)
+        if operation.id:
+            self._operations[operation.id] = operation
+        return r.PlanReply(operation=operation, changed=True, warnings=self.warnings)

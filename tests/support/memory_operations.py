@@ -1,4 +1,4 @@
-"""Moves in a cluster in memory: each step comes when somebody follows it."""
+"""Migrations of the in-memory cluster. A migration advances only while it is followed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ STEPS = (
 
 
 class MemoryOperations:
-    """`end` is how moves end, and with which words. `held` keeps them from it while it is set."""
+    """Handlers for operations.
+
+    `end` is the final state and message of migrations. If `held` is set, it is awaited before a
+    migration ends.
+    """
 
     def __init__(self, vms: dict[str, Vm]) -> None:
         self._vms = vms
@@ -41,37 +45,46 @@ class MemoryOperations:
         }
 
     async def follow(self, request: r.FollowOperationRequest) -> AsyncGenerator[Any, None]:
-        one = self._known(request.id)
-        yield r.OperationReply(operation=one)
-        if one.state in ENDED:
+        operation = self._known(request.id)
+        yield r.OperationReply(operation=operation)
+        if operation.state in ENDED:
             return
-        if one.steps:
-            async for now in self.nodes.follow(one):
+        if operation.steps:
+            async for now in self.nodes.follow(operation):
                 yield r.OperationReply(operation=now)
                 if self.held is not None:
                     await self.held()
             return
         for state, progress, message in STEPS:
             left = 10 if message else 0
-            one = replace(one, state=state, progress=progress, message=message, seconds_left=left)
-            self.found[one.id] = one
-            yield r.OperationReply(operation=one)
+            operation = replace(
+                operation, state=state, progress=progress, message=message, seconds_left=left
+            )
+            self.found[operation.id] = operation
+            yield r.OperationReply(operation=operation)
             if self.held is not None:
                 await self.held()
-        yield r.OperationReply(operation=self._over(one))
+        yield r.OperationReply(operation=self._over(operation))
 
-    def _over(self, one: Operation) -> Operation:
-        if one.state not in ENDED:
+    def _over(self, operation: Operation) -> Operation:
+        if operation.state not in ENDED:
             state, message = self.end
             done = Progress(bytes_done=1200 * MIB, bytes_total=1200 * MIB, downtime_ms=120)
-            since_ms = one.created_at_ms + 14_300
-            one = replace(
-                one, state=state, message=message, progress=done, since_ms=since_ms, seconds_left=0
+            since_ms = operation.created_at_ms + 14_300
+            operation = replace(
+                operation,
+                state=state,
+                message=message,
+                progress=done,
+                since_ms=since_ms,
+                seconds_left=0,
             )
             if state is OperationState.COMPLETED:
-                self._vms[one.name] = replace(self._vms[one.name], node=one.target)
-            self.found[one.id] = one
-        return one
+                self._vms[operation.name] = replace(
+                    self._vms[operation.name], node=operation.target
+                )
+            self.found[operation.id] = operation
+        return operation
 
     def _known(self, name: str) -> Operation:
         if name not in self.found:
@@ -88,7 +101,7 @@ class MemoryOperations:
             why = f"VM {vm.spec.name} is on node {target} already"
             raise BlixardError(Code.FAILED_PRECONDITION, why, field="target_node_id")
         way = MigrationWay.LIVE if vm.status.state is VmState.RUNNING else MigrationWay.OFFLINE
-        one = Operation(
+        operation = Operation(
             id="" if request.dry_run else f"{len(self.found) + 10:08x}",
             name=vm.spec.name,
             source=vm.node,
@@ -100,35 +113,39 @@ class MemoryOperations:
         )
         if request.dry_run:
             known = Progress(bytes_total=1200 * MIB, bytes_per_second=90 * MIB)
-            one = replace(one, progress=known, seconds_left=14, notes=("open connections end",))
-            return r.MigrateVmReply(operation=one)
-        self.found[one.id] = one
-        return r.MigrateVmReply(operation=one)
+            operation = replace(
+                operation, progress=known, seconds_left=14, notes=("open connections end",)
+            )
+            return r.MigrateVmReply(operation=operation)
+        self.found[operation.id] = operation
+        return r.MigrateVmReply(operation=operation)
 
     async def _list(self, request: r.ListOperationsRequest) -> r.ListOperationsReply:
         found = tuple(
-            one
-            for one in reversed(self.found.values())
-            if request.vm_name in {"", one.name}
-            and request.node in {"", one.source, one.target}
-            and not (request.running and one.state in ENDED)
+            operation
+            for operation in reversed(self.found.values())
+            if request.vm_name in {"", operation.name}
+            and request.node in {"", operation.source, operation.target}
+            and not (request.running and operation.state in ENDED)
         )
         return r.ListOperationsReply(operations=found)
 
     async def _get(self, request: r.GetOperationRequest) -> r.OperationReply:
-        one = self._known(request.id)
-        return r.OperationReply(operation=self._over(one) if request.wait_seconds else one)
+        operation = self._known(request.id)
+        return r.OperationReply(
+            operation=self._over(operation) if request.wait_seconds else operation
+        )
 
     async def _cancel(self, request: r.CancelOperationRequest) -> r.OperationReply:
-        one = self._known(request.id)
-        if one.state in ENDED:
-            why = f"operation {one.id} is {one.state}: VM {one.name} is on node {one.target}"
+        op = self._known(request.id)
+        if op.state in ENDED:
+            why = f"operation {op.id} is {op.state}: VM {op.name} is on node {op.target}"
             raise BlixardError(Code.FAILED_PRECONDITION, why, field="id")
         self.end = (OperationState.CANCELLED, "cancelled by order")
-        self.found[one.id] = replace(one, cancelling=True)
-        return r.OperationReply(operation=self.found[one.id])
+        self.found[op.id] = replace(op, cancelling=True)
+        return r.OperationReply(operation=self.found[op.id])
 
     async def _resolve(self, request: r.ResolveOperationRequest) -> r.OperationReply:
-        one = replace(self._known(request.id), state=OperationState.COMPLETING)
-        self.found[one.id] = one
-        return r.OperationReply(operation=one)
+        operation = replace(self._known(request.id), state=OperationState.COMPLETING)
+        self.found[operation.id] = operation
+        return r.OperationReply(operation=operation)

@@ -1,4 +1,4 @@
-"""The volumes of a cluster in memory: made and grown when they are waited for."""
+"""Volumes of the in-memory cluster. A volume is created or grown when a client waits for it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.model.volume import Volume, VolumeState
 
 
 class MemoryVolumes:
-    """`full`: no volume can be made or grown."""
+    """Handlers for volumes. If `full` is set, creating or growing a volume fails."""
 
     def __init__(self) -> None:
         self.found: dict[str, Volume] = {}

@@ -1,4 +1,4 @@
-"""Objects for tests.support.linearizability: a register, and a group of VMs."""
+"""Models for tests.support.linearizability: a register, and a group of VMs."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ DONE = "done"
 
 @dataclass(frozen=True)
 class Read:
-    """Answers the value."""
+    """Returns the value."""
 
 
 @dataclass(frozen=True)
 class Write:
-    """Sets the value; answers DONE."""
+    """Sets the value and returns DONE."""
 
     value: Hashable
 
 
 @dataclass(frozen=True)
 class Swap:
-    """Sets the value where it is `old`; answers whether it was."""
+    """Compare-and-swap: sets the value if it equals `old`, and returns whether it did."""
 
     old: Hashable
     new: Hashable
@@ -34,13 +34,13 @@ class Swap:
 
 @dataclass(frozen=True)
 class Add:
-    """Adds to the value, None being 0; answers what it is then. Carried out twice, it shows."""
+    """Adds to the value (None counts as 0) and returns the sum. Exposes duplicate execution."""
 
     amount: int
 
 
 class Register:
-    """One value, None at first."""
+    """A single value, initially None."""
 
     initial: State = None
 
@@ -70,7 +70,7 @@ class Register:
 
 
 class Refusal(Enum):
-    """Why nothing was changed."""
+    """The reason why a call changed nothing."""
 
     EXISTS = "already exists"
     NOT_FOUND = "not found"
@@ -79,7 +79,7 @@ class Refusal(Enum):
 
 @dataclass(frozen=True, order=True)
 class Seen:
-    """A VM as a read shows it: the mark of its last change, and how many there were."""
+    """A VM as a read returns it, with the mark of its last change and its revision."""
 
     name: str
     mark: str = ""
@@ -89,7 +89,7 @@ class Seen:
 
 @dataclass(frozen=True)
 class Create:
-    """Answers DONE or EXISTS."""
+    """Returns DONE or EXISTS."""
 
     name: str
     mark: str
@@ -97,7 +97,7 @@ class Create:
 
 @dataclass(frozen=True)
 class Update:
-    """Answers DONE, NOT_FOUND or BEING_DELETED."""
+    """Returns DONE, NOT_FOUND or BEING_DELETED."""
 
     name: str
     mark: str
@@ -105,21 +105,21 @@ class Update:
 
 @dataclass(frozen=True)
 class Delete:
-    """Answers DONE, also where it is being deleted, or NOT_FOUND."""
+    """Returns DONE, even if the VM is already being deleted, or NOT_FOUND."""
 
     name: str
 
 
 @dataclass(frozen=True)
 class Get:
-    """Answers what is Seen, or NOT_FOUND."""
+    """Returns a Seen, or NOT_FOUND."""
 
     name: str
 
 
 @dataclass(frozen=True)
 class ListAll:
-    """Answers the frozenset of what is Seen, all at one moment."""
+    """Returns an atomic snapshot of all VMs, as a frozenset of Seen."""
 
 
 VmCall: TypeAlias = Create | Update | Delete | Get | ListAll
@@ -129,7 +129,7 @@ _Table: TypeAlias = frozenset[Seen]
 class VmGroup:
     """The VMs that one label selects.
 
-    A VM that is being deleted disappears at some moment of its own, when its host has removed it.
+    A VM that is being deleted disappears at an arbitrary later time, when its host has removed it.
     """
 
     initial: State = frozenset()
@@ -140,9 +140,9 @@ class VmGroup:
         if isinstance(call, ListAll):
             return _listed(state, answer)
         assert isinstance(call, Create | Update | Delete | Get), call
-        held = next((one for one in state if one.name == call.name), None)
+        held = next((vm for vm in state if vm.name == call.name), None)
         others = state - {held}
-        # Whoever is being deleted may also be gone by now.
+        # A VM that is being deleted may already be gone.
         may_be = [held, None] if held is not None and held.deleting else [held]
         return [
             others if after is None else others | {after}
@@ -156,15 +156,15 @@ class VmGroup:
         return isinstance(call, Get | ListAll) or isinstance(answer, Refusal)
 
     def simplified(self, operations: Sequence[Operation]) -> Sequence[Operation]:
-        """See Model. Marks that nobody saw are all the same."""
-        answers = [one.answer for one in operations]
-        seen = {one.mark for one in answers if isinstance(one, Seen)}
-        seen |= {vm.mark for one in answers if isinstance(one, frozenset) for vm in one}
+        """See Model. Marks that no read returned are made equal."""
+        answers = [operation.answer for operation in operations]
+        seen = {answer.mark for answer in answers if isinstance(answer, Seen)}
+        seen |= {vm.mark for answer in answers if isinstance(answer, frozenset) for vm in answer}
         return [
-            replace(one, call=replace(one.call, mark="unseen"))
-            if isinstance(one.call, Create | Update) and one.call.mark not in seen
-            else one
-            for one in operations
+            replace(operation, call=replace(operation.call, mark="unseen"))
+            if isinstance(operation.call, Create | Update) and operation.call.mark not in seen
+            else operation
+            for operation in operations
         ]
 
 
@@ -173,11 +173,11 @@ def _listed(state: _Table, answer: Hashable) -> Iterable[State]:
         return [state]
     assert isinstance(answer, frozenset)
     gone = state - answer
-    return [answer] if answer <= state and all(one.deleting for one in gone) else []
+    return [answer] if answer <= state and all(vm.deleting for vm in gone) else []
 
 
 def _one(held: Seen | None, call: VmCall) -> tuple[Hashable, Seen | None]:
-    """The answer to a call about one VM, and the VM afterwards."""
+    """Return the response to a call on one VM, and the VM's state afterwards."""
     match call:
         case Create(name, mark):
             return (DONE, Seen(name, mark)) if held is None else (Refusal.EXISTS, held)

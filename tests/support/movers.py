@@ -1,4 +1,4 @@
-"""Movers of several nodes, each a real process with a store of its own; no daemons."""
+"""Runs the image movers of several nodes as real processes, without daemons."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.members import authority, member
 
 
 class Host:
-    """One node: its mover, and how its daemon would reach the others."""
+    """One node: its image mover, and the peer connections that its daemon would provide."""
 
     def __init__(self, root: Path, number: int, others: dict[str, Host]) -> None:
         who = member(number)
@@ -56,7 +56,7 @@ class Host:
         raise error
 
     async def ask(self, peer: str, sha256: str) -> Offer | None:
-        """As Ways.ask."""
+        """Implement Ways.ask."""
         other = self._other(peer)
         port, ticket = await other.mover.keeper.admit(self.peer, sha256)
         if other.hides_port:
@@ -67,11 +67,13 @@ class Host:
         return Offer(peer=other.peer, host=other.address, port=port, ticket=ticket)
 
     async def carry(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """As Ways.carry."""
-        ours, theirs = socket.socketpair()
-        with theirs:
-            await self._other(peer).mover.keeper.serve(self.peer.name, sha256, Carrier.GRPC, theirs)
-        return ours, Carrier.GRPC
+        """Implement Ways.carry."""
+        local_end, remote_end = socket.socketpair()
+        with remote_end:
+            await self._other(peer).mover.keeper.serve(
+                self.peer.name, sha256, Carrier.GRPC, remote_end
+            )
+        return local_end, Carrier.GRPC
 
     def _other(self, name: str) -> Host:
         if name not in self.others:
@@ -79,10 +81,10 @@ class Host:
         return self.others[name]
 
     def moved(self, before: Transfer, after: Transfer) -> None:
-        """As Observer.moved."""
+        """Implement Observer.moved."""
 
     def lane_refused(self, why: str) -> None:
-        """As Observer.lane_refused."""
+        """Implement Observer.lane_refused."""
         self.refused[why] += 1
 
     async def take_in(self, content: bytes) -> StoredImage:
@@ -92,6 +94,6 @@ class Host:
             return await upload.commit()
 
     async def fetch(self, image: StoredImage, *holders: str) -> Transfer:
-        """Fetch it to the end: how it stood last."""
+        """Fetch an image completely and return the last progress report."""
         order = FetchOrder(sha256=image.sha256, size_bytes=image.size_bytes, holders=holders)
         return [step async for step in self.mover.fetch(order)][-1]

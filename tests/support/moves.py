@@ -1,4 +1,4 @@
-"""VMs on their way between nodes, for tests of what can be done with them then."""
+"""Puts migrations into a node's state, for tests that need VMs in mid-migration."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.node import InProcessNode
 
 
 def operation(name: str, uuid: str, **more: Any) -> OperationRecord:
-    """The move of a VM that is off from n1 to n5, not begun yet."""
+    """Return the record of an offline migration from n1 to n5 that has not started."""
     values = {"source": "n1", "target": "n5", "way": MigrationWay.OFFLINE} | more
     return OperationRecord(
         id=name,
@@ -33,16 +33,16 @@ def operation(name: str, uuid: str, **more: Any) -> OperationRecord:
 
 
 async def begin(node: InProcessNode, vm: str, name: str, **more: Any) -> None:
-    """Put an operation for a VM that is off into the state."""
+    """Begin a migration of a stopped VM in the state."""
     record = node.vm(vm)
-    one = replace(operation(name, record.uuid, **more), name=vm)
-    await node.propose(c.BeginMigration(operation=one, expect_revision=record.revision))
+    migration = replace(operation(name, record.uuid, **more), name=vm)
+    await node.propose(c.BeginMigration(operation=migration, expect_revision=record.revision))
 
 
 async def advance(
     node: InProcessNode, name: str, proposer: str, *states: OperationState, **more: Any
 ) -> None:
-    """Have a node say that an operation is in the second state, which was in the first."""
+    """Propose, as `proposer`, that an operation advances from the first state to the second."""
     seen, state = states
     turn = node.state.operations[name].turn
     body = c.AdvanceOperation(id=name, seen=seen, state=state, turn=turn, **more)
@@ -50,8 +50,10 @@ async def advance(
 
 
 async def under_way(node: InProcessNode) -> None:
-    """`leaving` is on its way from n1 to n5; `coming` from n5, which does not answer any more, and
-    n1 has it whole.
+    """Set up two migrations in progress.
+
+    `leaving` migrates from n1 to n5. `coming` has arrived completely on n1, but its source n5 is
+    unreachable.
     """
     await node.join(5)
     far = replace(node.state.nodes["n1"], name="n5")
@@ -74,18 +76,18 @@ async def under_way(node: InProcessNode) -> None:
 
 
 async def was_drained(node: InProcessNode, name: str, *vms: str) -> None:
-    """Put a drain of a node into the state that is over, and that moved these VMs to n1."""
+    """Record a completed drain of node `name` that migrated `vms` to n1."""
     steps = tuple(
         StepRecord(
             vm=node.vm(vm).uuid, name=vm, way=PlannedWay.LIVE, target="n1", state=StepState.DONE
         )
         for vm in vms
     )
-    one = replace(
+    drain = replace(
         operation("0000000d", "", source=name, target="", way=MigrationWay.LIVE),
         kind=OperationKind.DRAIN_NODE,
         plan=PlanRecord(steps=steps),
     )
-    await node.propose(c.BeginPlan(operation=one))
+    await node.propose(c.BeginPlan(operation=drain))
     completed = OperationState.COMPLETED
-    await node.propose(c.AdvancePlan(id=one.id, state=completed, turn=one.turns))
+    await node.propose(c.AdvancePlan(id=drain.id, state=completed, turn=drain.turns))

@@ -1,4 +1,4 @@
-"""A whole node in one process without listeners: real log, store, loop and pipeline."""
+"""A complete in-process node without listeners, with the real log, store, loops and pipeline."""
 
 from __future__ import annotations
 
@@ -37,14 +37,15 @@ from tests.support.memory_members import MemoryLog, MemoryMember
 
 ROLES = {role: Principal(kind="token", name=f"the-{role.value}", role=role) for role in Role}
 OUTER = ("role", "tenants", "request_id", "body")
-"""What is the call's and not the request's."""
+"""Keyword arguments that belong to the call rather than to the request."""
 Failure = Callable[[str, str], BlixardError | None]
 
 
 class InProcessNode:
-    """`start` and `stop` it, also several times over the same files.
+    """A node that can be started and stopped repeatedly on the same files.
 
-    `calls` counts the backend's calls by name; `fail` is asked before each of them.
+    `calls` counts backend calls by name. `fail` runs before each backend call and can inject an
+    error.
     """
 
     def __init__(self, root: Path) -> None:
@@ -77,12 +78,12 @@ class InProcessNode:
         self.backend: FakeBackend
 
     def with_backups(self, store: str, old_keys: tuple[str, ...] = ()) -> None:
-        """From its next start on, that directory is its store nas."""
+        """Use the directory `store` as the backup store ``nas`` from the next start on."""
         backup = s.Backup(stores={"nas": store}, old_keys=old_keys)
         self.settings = replace(self.settings, backup=backup)
 
     async def start(self, *, serve: bool = True) -> None:
-        """A new node over the files there are; with `serve` off it does not work on VMs."""
+        """Start a new node on the existing files. Without `serve`, it does not manage VMs."""
         self.node = Node(
             self.settings,
             now_ms=lambda: unix_ms() + self.ahead_ms,
@@ -99,7 +100,8 @@ class InProcessNode:
         if serve:
             await self.node.run(self.backend, "127.0.0.1:1", member_address="127.0.0.1:2")
             await self.until(lambda: "n1" in self.state.members)
-            # What it says of itself by then changes no more: tests compare states.
+            # Wait for the node's capacity report, so that the state is stable when tests compare
+            # it.
             older = self.state.level < c.PLACEMENT_LEVEL
             await self.until(lambda: older or "n1" in self.state.rooms)
 
@@ -163,7 +165,7 @@ class InProcessNode:
         return self.pipeline.stream(self._call(key, request, **more))
 
     async def propose(self, body: c.Body, proposer: str = "n1") -> Outcome:
-        """Put a command into the log as a node of that name would."""
+        """Append a command to the log as the node `proposer`."""
         command = c.Command(
             level=self.state.level, at_ms=self.state.clock_ms, proposer=proposer, body=body
         )
@@ -172,7 +174,7 @@ class InProcessNode:
         return outcome
 
     async def join(self, number: int, role: MemberRole = MemberRole.LEARNER) -> None:
-        """Have another host become a member, in the state and in the log's configuration."""
+        """Add another member to both the state and the Raft configuration."""
         enrolment = EnrolmentRecord(
             id=f"{number:012x}",
             secret_sha256="ab" * 32,
@@ -192,14 +194,14 @@ class InProcessNode:
         await self.log.until(lambda configuration: number in getattr(configuration, wanted))
 
     async def upgrade_hypervisor(self, machine: str = "pc-q35-8.0") -> None:
-        """Have the node say that its guests can have a newer machine type too."""
+        """Make the node report support for a newer machine type as well."""
         record = self.state.nodes["n1"]
         assert record.offer
         offer = replace(record.offer, machines=(*record.machines, machine))
         await self.propose(c.PutNode(node=replace(record, offer=offer)))
 
     async def upload(self, content: bytes, **more: Any) -> r.ImageReply:
-        """Upload `content` as tiny:1, or as `name` and `version` say."""
+        """Upload `content` as tiny:1, unless `name` or `version` is given."""
         outer = {name: more.pop(name) for name in OUTER if name in more}
         request = r.UploadVmImageRequest(**({"name": "tiny", "version": "1"} | more))
         outer.setdefault("body", pieces(content))
@@ -207,7 +209,7 @@ class InProcessNode:
         return reply
 
     async def apply(self, name: str = "web1", **more: Any) -> r.ApplyVmReply:
-        """ApplyVm; fields of the spec and of the request as they come."""
+        """Call ApplyVm. Keyword arguments may be fields of the spec or of the request."""
         outer = {key: more.pop(key) for key in OUTER if key in more}
         fields = set(VmSpec.__struct_fields__)
         spec = VmSpec(name=name, **{key: more.pop(key) for key in list(more) if key in fields})
@@ -225,21 +227,21 @@ class InProcessNode:
         return reply
 
     async def until(self, holds: Callable[[], bool], seconds: float = 60) -> None:
-        """Wait, on changes of the state, until something holds."""
+        """Wait until `holds` is true, checking after each state change."""
         async with asyncio.timeout(seconds):
             async for _ in self.node.consensus.watch():
                 if holds():
                     return
 
     async def made(self, holds: Callable[[], bool], seconds: float = 60) -> None:
-        """Wait, on calls of the backend, until something holds of what it makes."""
+        """Wait until `holds` is true, checking at each backend call."""
         async with asyncio.timeout(seconds):
             async for _ in self._asked_times.watch():
                 if holds():
                     return
 
     async def called(self, operation: str, times: int = 1, seconds: float = 60) -> None:
-        """Wait until the backend was called so often."""
+        """Wait until the backend operation has been called `times` times."""
         async with asyncio.timeout(seconds):
             async for _ in self._asked_times.watch():
                 if self.calls[operation] >= times:

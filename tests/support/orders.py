@@ -1,4 +1,4 @@
-"""Orders for images given straight to a daemon's mover, past the services that decide on them.
+"""Sends image fetch requests directly to a daemon's mover, bypassing the services.
 
 cluster = Cluster(root, prelude=orders.PRELUDE)
 async for transfer in orders.fetch(cluster.daemons["n2"], order): ...
@@ -19,7 +19,7 @@ from blixard.model.transfer import Transfer
 from tests.support.daemon import AFTER_IMPORTS, DaemonProcess
 
 PRELUDE = AFTER_IMPORTS + "from tests.support import orders; orders.plant()\n"
-"""For the daemons that are to take them."""
+"""Prelude for the daemons that should accept these requests."""
 
 
 class _Failed(msgspec.Struct, tag=True):
@@ -35,8 +35,8 @@ _steps = msgspec.json.Decoder(_Failed | _Moved)
 
 
 def plant() -> None:
-    """Have the daemon of this process take orders once it runs."""
-    from blixard.daemon.node import Node  # the daemon's imports are its own business
+    """Patch this process's daemon to accept fetch requests once it runs."""
+    from blixard.daemon.node import Node  # imported only in the daemon's process
 
     run = Node.run
 
@@ -59,7 +59,7 @@ def plant() -> None:
 
 
 async def fetch(daemon: DaemonProcess, order: FetchOrder) -> AsyncIterator[Transfer]:
-    """As ImageMover.fetch of that daemon."""
+    """Call ImageMover.fetch in the daemon and yield its progress."""
     reader, writer = await asyncio.open_unix_connection(_socket(daemon.run_dir))
     try:
         writer.write(msgspec.json.encode(order) + b"\n")

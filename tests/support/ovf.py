@@ -1,4 +1,4 @@
-"""Small OVF descriptions, assembled from the parts that a test is about."""
+"""Builds small OVF descriptions from the parts that a test needs."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ SCSI = 3
 
 
 def item(instance: int, kind: int, inner: str = "", **fields: object) -> str:
-    """A hardware item; `inner` is further XML inside it."""
+    """Return a hardware item. `inner` is additional XML inside the item."""
     fields |= {"InstanceID": instance, "ResourceType": kind}
-    said = "".join(f"<rasd:{tag}>{text}</rasd:{tag}>" for tag, text in fields.items())
-    return f"<Item>{said}{inner}</Item>"
+    elements = "".join(f"<rasd:{tag}>{text}</rasd:{tag}>" for tag, text in fields.items())
+    return f"<Item>{elements}{inner}</Item>"
 
 
 def disk_item(name: str, address: int, controller: int = SCSI) -> str:
-    """The disk `name` at an address of a controller."""
+    """Return the item for disk `name` at an address of a controller."""
     instance = 100 * controller + address
     resource = f"ovf:/disk/{name}"
     return item(instance, 17, AddressOnParent=address, HostResource=resource, Parent=controller)
@@ -25,9 +25,9 @@ def disk_item(name: str, address: int, controller: int = SCSI) -> str:
 def ovf_text(
     *hardware: str, disks: Sequence[str] = (), system: str = "", root_address: int = 0
 ) -> str:
-    """A machine with the disk d1, listed first, and with these items and further `disks`.
+    """Return a VM description with the disk d1 first, plus `hardware` and additional `disks`.
 
-    The file of disk NAME is NAME.img, of 1 MiB. `system` is further XML in the VirtualSystem.
+    The file of disk NAME is NAME.img, of 1 MiB. `system` is additional XML in the VirtualSystem.
     """
     names = ("d1", *disks)
     files = "".join(f'<File ovf:id="file-{name}" ovf:href="{name}.img"/>' for name in names)

@@ -1,14 +1,14 @@
-"""A network between processes on this host that a test can cut, one way too.
+"""A network between local processes that a test can partition, also in only one direction.
 
     async with Partitions({"n1": ("127.1.1.1", 7002), "n2": ("127.1.1.2", 7002)}, pids) as network:
-        ...                                 # n2 is told that n1 is at network.address("n1")
-        network.cut("n1", "n2")             # nothing of n1 reaches n2
+        ...                                 # n2 reaches n1 at network.address("n1")
+        network.cut("n1", "n2")             # no traffic from n1 reaches n2
         network.heal()
 
-Each process listens at its own address, and tells the others the address of a relay before it. A
-relay learns from /proc who has connected: so all may be told the same address. What is cut is like
-a pulled cable: bytes do not arrive, the ends of connections neither, and what TCP still holds
-arrives when the way is whole again.
+Each process listens at its own address and advertises the address of a relay in front of it. The
+relay identifies the connecting process through /proc, so all peers can use the same address. A cut
+behaves like an unplugged cable: neither data nor connection closes arrive, and buffered data is
+delivered after the cut heals.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ _PIECE = 65536
 
 
 class Partitions:
-    """The relays, and the ways between the processes behind them.
+    """The relays, and the state of each link between the processes.
 
-    :param targets: where each process listens, by its name.
-    :param pids: the processes that run now, by name: nobody else may connect.
-    :param host: where the relays listen.
+    :param targets: the listen address of each process, by name.
+    :param pids: returns the running processes by name. No other process may connect.
+    :param host: the address on which the relays listen.
     """
 
     def __init__(
@@ -66,26 +66,26 @@ class Partitions:
         await self._servers.aclose()
 
     def address(self, name: str) -> str:
-        """Where others reach a process: HOST:PORT."""
+        """Return the HOST:PORT at which other processes reach `name`."""
         host, port = self._addresses[name]
         return f"{host}:{port}"
 
     def cut(self, sender: str, receiver: str) -> None:
-        """Nothing of `sender` reaches `receiver` any more; the other direction stays."""
+        """Block traffic from `sender` to `receiver`. The other direction is unaffected."""
         self._open[sender, receiver].clear()
 
     def split(self, *sides: Iterable[str]) -> None:
-        """Cut all ways between members of different sides; heal the others."""
+        """Cut all links between different sides, and heal the links within each side."""
         side_of = {name: number for number, side in enumerate(sides) for name in side}
-        for one, side in side_of.items():
+        for sender, side in side_of.items():
             for other, other_side in side_of.items():
                 if side == other_side:
-                    self._open[one, other].set()
+                    self._open[sender, other].set()
                 else:
-                    self._open[one, other].clear()
+                    self._open[sender, other].clear()
 
     def heal(self) -> None:
-        """Make every way whole."""
+        """Heal all links."""
         for way in self._open.values():
             way.set()
 
@@ -100,23 +100,23 @@ class Partitions:
     async def _relay(
         self, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        with closing(writer), suppress(OSError):  # who is gone, is gone
+        with closing(writer), suppress(OSError):  # either process may exit at any time
             source = owner(writer.get_extra_info("peername"), self._pids())
-            if source is None:  # it has ended, or is nobody whose way could be cut
+            if source is None:  # the process has exited, or is unknown
                 return
-            there, back = self._open[source, target], self._open[target, source]
-            await _passable(there)
+            forward, back = self._open[source, target], self._open[target, source]
+            await _passable(forward)
             far_reader, far_writer = await asyncio.open_connection(*self._targets[target])
             with closing(far_writer):
                 async with asyncio.TaskGroup() as both:
-                    both.create_task(_pump(reader, far_writer, there))
+                    both.create_task(_pump(reader, far_writer, forward))
                     both.create_task(_pump(far_reader, writer, back))
 
 
 async def _pump(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: asyncio.Event
 ) -> None:
-    """Bring over what comes, and its end, while the way is open."""
+    """Forward data and the end of the stream, pausing while the link is cut."""
     with suppress(OSError):
         while piece := await reader.read(_PIECE):
             await _passable(way)
@@ -129,7 +129,7 @@ async def _pump(
 
 
 async def _passable(way: asyncio.Event) -> None:
-    """Wait until a way is open; one that was open for an instant may be cut again by now."""
+    """Wait until a link is open. Loop, because it may be cut again before this task resumes."""
     while not way.is_set():
         await way.wait()
 
@@ -141,9 +141,9 @@ def _set_event() -> asyncio.Event:
 
 
 def owner(address: Address, pids: Mapping[str, int]) -> str | None:
-    """Whose end of a connection has this local IPv4 address, or None."""
+    """Return the name of the process whose socket has this local IPv4 address, or None."""
     packed = f"{int.from_bytes(socket.inet_aton(address[0]), 'little'):08X}"
-    # An IPv6 socket may have an IPv4 address as well (::ffff:127.0.0.1): gRPC has such ones.
+    # gRPC uses IPv6 sockets with IPv4-mapped addresses (::ffff:127.0.0.1).
     wanted = {f"{before}{packed}:{address[1]:04X}" for before in ("", "0000000000000000FFFF0000")}
     tables = (Path(f"/proc/net/{name}").read_text() for name in ("tcp", "tcp6"))
     lines = (line.split() for table in tables for line in table.splitlines()[1:])
@@ -152,7 +152,7 @@ def owner(address: Address, pids: Mapping[str, int]) -> str | None:
 
 
 def _descriptors(pid: int) -> set[str]:
-    """What the descriptors of a process are; nothing where it has ended."""
+    """Return the targets of a process's descriptors, or an empty set if it has exited."""
     found = set()
     with suppress(OSError):
         for entry in os.scandir(f"/proc/{pid}/fd"):

@@ -1,15 +1,14 @@
-"""A disk that forgets what was not synced: what a directory may hold after a power loss.
+"""Simulates power loss: computes the possible contents of a directory when unsynced data is lost.
 
-`Disk.watch` stands between a program and the ``os`` module and keeps, for one directory tree,
-what is surely on the disk and what is only on its way there. After each step it can say what the
-tree might look like had the power gone then:
+`Disk.watch` intercepts ``os`` calls and tracks, for one directory tree, which changes are durable
+and which are pending. For each step it can produce the trees that a power loss could leave:
 
-- bytes written since the file's last fdatasync may be there in part, sector by sector, as zeros
-  or as garbage, and a later truncation may be missing; synced bytes are there;
-- of the names made, changed or removed since the directory's last fsync any may have come
-  through; syncing a file does not make its name durable.
+- Bytes written since a file's last fdatasync may be partly present, sector by sector, or be zeros
+  or garbage. A later truncation may be missing. Synced bytes are always present.
+- Any subset of the names created, changed or removed since the directory's last fsync may persist.
+  Syncing a file does not make its name durable.
 
-Directories themselves count as durable once made.
+Directories themselves count as durable once created.
 """
 
 from __future__ import annotations
@@ -38,11 +37,11 @@ class Truncate(NamedTuple):
 
 @dataclass(frozen=True)
 class Name:
-    """One change of a directory: ``path`` now means file ``inode``, or nothing when None."""
+    """A directory change: ``path`` now refers to ``inode``, or is removed if that is None."""
 
     path: str
     inode: int | None
-    was: str | None = None  # the name that a rename took away
+    was: str | None = None  # the old name, for a rename
 
 
 @dataclass(frozen=True)
@@ -59,7 +58,7 @@ class File:
 
 @dataclass(frozen=True)
 class Moment:
-    """What the disk surely holds and what was on its way after one step."""
+    """The durable and the pending state of the disk after one step."""
 
     step: str
     acknowledged: int
@@ -68,7 +67,7 @@ class Moment:
     files: dict[int, File]
 
     def image(self, rng: random.Random) -> dict[str, bytes]:
-        """One possible content of the tree, by path relative to its root."""
+        """Return one possible content of the tree, keyed by path relative to its root."""
         names = dict(self.names)
         share = rng.choice([0.0, 0.5, 1.0])
         for change in self.pending_names:
@@ -78,8 +77,11 @@ class Moment:
         return {path: _lose(self.files[inode], mood, rng) for path, inode in names.items()}
 
     def every_image(self, limit: int, rng: random.Random) -> Iterator[dict[str, bytes]]:
-        """Every content that whole sectors and names can make, or ``limit`` drawn ones where
-        there are more, in no particular order and without repeats."""
+        """Yield every distinct tree that complete sectors and names can produce, in no particular
+        order.
+
+        If there are more than ``limit``, yield a random sample.
+        """
         changes = self.pending_names
         named = {*self.names.values(), *(change.inode for change in changes)}
         by_inode = {
@@ -107,10 +109,10 @@ class Moment:
 
 @dataclass
 class Disk:
-    """Watches the tree under ``root``; ``acknowledged`` says how much was promised so far.
+    """Tracks the tree under ``root``. ``acknowledged`` returns the count of acknowledged writes.
 
-    ``lies`` are the calls that report success without having an effect on the disk: a planted
-    fault that the caller's check must find.
+    ``lies`` names the sync calls that report success but have no effect. This injects a fault that
+    the caller's check must find.
     """
 
     root: Path
@@ -151,7 +153,7 @@ class Disk:
                 setattr(os, name, function)
 
     def final(self) -> Moment:
-        """The disk as it is, with everything that was acknowledged by now."""
+        """Return the current disk state, with everything acknowledged so far."""
         return self._moment("end")
 
     def _moment(self, step: str) -> Moment:
@@ -260,13 +262,17 @@ def _apply(content: bytes, change: Write | Truncate) -> bytes:
 
 
 def _draw(count: int, limit: int, rng: random.Random) -> list[int]:
-    """The first, the last, and others below ``count``, which may be beyond what sample() takes."""
+    """Return the first, the last and random numbers below ``count``, which may be too large for
+    sample().
+    """
     return [0, count - 1, *(rng.randrange(count) for _ in range(limit - 2))]
 
 
 def _outcomes(file: File, limit: int) -> list[bytes]:
-    """What the file may hold: of the sectors that each beginning of its pending changes gives,
-    any subset, the others as they were; at most about ``limit``, the simplest first."""
+    """Return the possible contents of a file, simplest first, limited to about ``limit``.
+
+    For each prefix of the pending changes, any subset of the changed sectors may be written.
+    """
     found = dict.fromkeys([file.durable, file.now()])
     for count in range(1, len(file.pending) + 1):
         new = replace(file, pending=file.pending[:count]).now()
@@ -287,13 +293,13 @@ def _outcomes(file: File, limit: int) -> list[bytes]:
 
 
 def _ends(changes: tuple[Write | Truncate, ...], longest: int) -> list[int]:
-    """The lengths that a file has between its pending changes."""
+    """Return the end offsets of the pending changes, up to ``longest``."""
     ends = [c.offset + len(c.data) if isinstance(c, Write) else c.size for c in changes]
     return [end for end in ends if end <= longest]
 
 
 def _lose(file: File, mood: str, rng: random.Random) -> bytes:
-    """The durable content, and of the rest nothing, everything, or some sectors of it."""
+    """Return the durable content plus none, all or some sectors of the pending changes."""
     if mood == "nothing" or not file.pending:
         return file.durable
     arrived = rng.choice([len(file.pending), rng.randint(1, len(file.pending))])
@@ -308,7 +314,7 @@ def _lose(file: File, mood: str, rng: random.Random) -> bytes:
         if fate == "old":
             torn[start : start + length] = old.ljust(length, b"\0")[:length]
         elif fate == "garbage":
-            # A sector is written whole or not at all, so synced bytes in it are safe.
+            # Sector writes are atomic, so synced bytes in the sector are safe.
             kept = old[:length]
             torn[start : start + length] = kept + rng.randbytes(length - len(kept))
     return bytes(torn)

@@ -1,4 +1,4 @@
-"""Public SSH keys, the same for the same number."""
+"""Deterministic public SSH keys for tests."""
 
 from __future__ import annotations
 
@@ -7,6 +7,6 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 
 def public_key(number: int, comment: str = "anna@büro") -> str:
-    """A line as in a .pub file."""
+    """Return the key for `number` as a line of a .pub file."""
     key = Ed25519PrivateKey.from_private_bytes(bytes([number]) * 32).public_key()
     return f"{key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()} {comment}"

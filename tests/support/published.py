@@ -1,6 +1,6 @@
-"""One small disk in every form that disks are published in, and files that are none.
+"""Builds one small disk in every published image format, plus files that are not disks.
 
-Each is made by the program that vendors make it with, in a directory that has `disk.raw`.
+Each file is made with the tool that vendors use, in a directory that contains `disk.raw`.
 """
 
 # ruff: noqa: E501 - a row a line
@@ -27,7 +27,7 @@ _SECRET = "--object secret,id=key,file=password"
 
 
 class Row(NamedTuple):
-    """`make` writes `file`, and may use the files of the rows before."""
+    """The shell command `make` writes `file`, and may use the files of earlier rows."""
 
     what: str
     file: str
@@ -90,13 +90,13 @@ ROWS = (
 
 
 def shell(directory: Path, line: str) -> None:
-    """Run a line of bash there."""
+    """Run a bash command in `directory`."""
     done = subprocess.run(["bash", "-ec", line], cwd=directory, capture_output=True, check=False)
     assert done.returncode == 0, (line, done.stderr)
 
 
 def make_all(directory: Path) -> None:
-    """The file of each row."""
+    """Create the file of each row."""
     data = random.Random(18).randbytes(100_000)
     with (directory / "disk.raw").open("wb") as disk:
         disk.write(data[:510] + b"\x55\xaa" + data[512:])

@@ -1,4 +1,4 @@
-"""Calls over QUIC to a daemon in a process of its own."""
+"""Calls a daemon subprocess over QUIC."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.support.daemon import DaemonProcess
 
 
 def identity(daemon: DaemonProcess) -> NodeIdentity:
-    """Who a daemon is."""
+    """Return the node identity in a daemon's certificate."""
     pem = (daemon.data_dir / "pki" / "node.pem").read_bytes()
     return identity_in(pem[pem.index(b"-----BEGIN CERTIFICATE") :])
 
 
 def credentials(daemon: DaemonProcess, who: NodeIdentity) -> NodeCredentials:
-    """A certificate for `who` from the CA of a daemon that has its key."""
+    """Issue a certificate for `who` from the daemon's CA. The daemon must have the CA key."""
     now = datetime.now(UTC)
     ca = authority.load(daemon.data_dir / "pki", cluster_id=who.cluster_id, now=now)
     assert ca.key is not None
@@ -47,11 +47,11 @@ def credentials(daemon: DaemonProcess, who: NodeIdentity) -> NodeCredentials:
 async def calling(
     daemon: DaemonProcess, who: NodeIdentity | None = None, *, token: str = ""
 ) -> AsyncIterator[QuicClient]:
-    """A client with the certificate of `who`; by default of the daemon itself."""
-    there = identity(daemon)
-    engine = QuicEngine(credentials(daemon, who or there))
+    """Yield a client with a certificate for `who`, by default for the daemon itself."""
+    server = identity(daemon)
+    engine = QuicEngine(credentials(daemon, who or server))
     host, _, port = daemon.ready["quic"].rpartition(":")
-    connections = Connections(engine, PeerAddress(host, int(port)), server_name=there.host)
+    connections = Connections(engine, PeerAddress(host, int(port)), server_name=server.host)
     try:
         yield QuicClient(connections, token=token, incarnation=1)
     finally:

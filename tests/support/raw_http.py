@@ -1,4 +1,4 @@
-"""HTTP/1.1 by hand: tests send exactly the bytes they mean, and read one reply at a time."""
+"""A raw HTTP/1.1 client, for tests that send exact bytes and read one reply at a time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Answer:
 
 
 class Raw:
-    """A connection. Every wait ends within PATIENCE."""
+    """A connection. Every read times out after PATIENCE seconds."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
@@ -38,7 +38,7 @@ class Raw:
         self.writer.write(data)
 
     def request(self, verb: str, target: str, body: bytes | None = None, *headers: str) -> None:
-        """Send a request; a body brings its Content-Length."""
+        """Send a request, with a Content-Length if it has a body."""
         lines = [f"{verb} {target} HTTP/1.1", "Host: localhost", *headers]
         if body is not None:
             lines.append(f"Content-Length: {len(body)}")
@@ -49,7 +49,7 @@ class Raw:
         return await self.answer()
 
     async def head(self) -> tuple[int, dict[str, str]]:
-        """The status and headers of the next reply."""
+        """Read the status and headers of the next reply."""
         async with asyncio.timeout(PATIENCE):
             text = (await self.reader.readuntil(b"\r\n\r\n")).decode()
         first, *lines = text.strip().split("\r\n")
@@ -57,7 +57,7 @@ class Raw:
         return int(first.split()[1]), {name.lower(): value for name, value in pairs}
 
     async def chunk(self) -> bytes:
-        """The next chunk of a chunked body; b"" for its end."""
+        """Read the next chunk of a chunked body. Return b"" at the end."""
         async with asyncio.timeout(PATIENCE):
             size = int((await self.reader.readline()).strip(), 16)
             data = await self.reader.readexactly(size)
@@ -76,7 +76,7 @@ class Raw:
         return Answer(status, headers, body)
 
     async def closed(self) -> bytes:
-        """What still comes until the server closes."""
+        """Read until the server closes the connection."""
         async with asyncio.timeout(PATIENCE):
             try:
                 return await self.reader.read()

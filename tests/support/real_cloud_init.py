@@ -1,5 +1,6 @@
-"""Debian's cloud-init as a judge of user-data. It is unpacked and never installed, so that it
-configures no host.
+"""Validates user-data with Debian's cloud-init.
+
+The package is unpacked but never installed, so that it cannot configure the host.
 """
 
 from __future__ import annotations
@@ -11,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 PACKAGES = ("cloud-init", "python3-configobj", "python3-json-pointer", "python3-jsonpatch")
-"""What else it imports, the development environment has."""
+"""cloud-init's other dependencies are in the development environment."""
 
-# Its own way from user-data to the merged cloud-config and the scripts, then its schema check.
+# Runs cloud-init's own code to merge the cloud-config and extract scripts, then its schema check.
 _READ = """
 import json, pathlib, sys, types
 import yaml
@@ -43,7 +44,7 @@ json.dump({"config": config, "scripts": scripts}, sys.stdout)
 
 
 def unpack(directory: Path) -> Path:
-    """Fetch the packages of this host's Debian; returns where their modules are."""
+    """Download and unpack the packages for this host's Debian. Return their module directory."""
     subprocess.run(["apt-get", "download", "-qq", *PACKAGES], cwd=directory, check=True)
     for package in directory.glob("*.deb"):
         subprocess.run(["dpkg-deb", "-x", package, directory], check=True)
@@ -51,9 +52,9 @@ def unpack(directory: Path) -> Path:
 
 
 def read(modules: Path, text: str, home: Path) -> dict[str, Any]:
-    """What cloud-init makes of user-data: its `config` and its `scripts`.
+    """Return the `config` and `scripts` that cloud-init derives from user-data.
 
-    :raises ValueError: where its schema check refuses the config.
+    :raises ValueError: if the schema check rejects the config.
     """
     done = subprocess.run(
         [sys.executable, "-c", _READ, home],

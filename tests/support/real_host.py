@@ -15,7 +15,7 @@ class RealHost:
     """Runs scripts/real-host."""
 
     def __call__(self, *words: str) -> str:
-        """Standard output; a failure raises with what the script printed."""
+        """Run the script and return its standard output. A failure raises with the output."""
         done = subprocess.run(
             [ROOT / "scripts" / "real-host", *words],
             stdin=subprocess.DEVNULL,
@@ -28,9 +28,9 @@ class RealHost:
         return done.stdout
 
     def run(self, command: str) -> str:
-        """What a shell command prints on the host."""
+        """Run a shell command on the host and return its output."""
         return self("ssh", command).strip()
 
     def client(self) -> Client:
-        """A client on this machine: the command line tool takes long to start on the host."""
+        """Return a local API client, because the CLI is slow to start on the emulated host."""
         return Client(f"unix://{ROOT}/.cache/real-host/api.sock", timeout=TIMEOUT_SECONDS)

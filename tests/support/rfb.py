@@ -1,4 +1,4 @@
-"""The least that a VNC viewer does. Source: RFC 6143."""
+"""A minimal VNC viewer (RFC 6143)."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ VERSION = b"RFB 003.008\n"
 
 
 class Viewer:
-    """A viewer that asks for the whole screen, raw, with 32 bits a pixel.
+    """A viewer that requests the entire screen in raw encoding, at 32 bits per pixel.
 
-    :param read: the next bytes; b'' at the end.
+    :param read: returns the next bytes, or b'' at the end.
     :param write: sends bytes.
     """
 
@@ -23,21 +23,21 @@ class Viewer:
         self._held = b""
 
     async def begin(self) -> tuple[int, int, str]:
-        """Shake hands; the screen's width, height and name."""
+        """Perform the handshake. Return the screen's width, height and name."""
         assert await self._take(12) == VERSION
         await self._write(VERSION)
         (count,) = await self._take(1)
         assert 1 in await self._take(count), "security type None is offered"
         await self._write(b"\x01")
         assert await self._take(4) == bytes(4), "SecurityResult"
-        await self._write(b"\x01")  # others may look as well
+        await self._write(b"\x01")  # shared session
         width, height = struct.unpack(">HH", await self._take(4))
         await self._take(16)
         (length,) = struct.unpack(">I", await self._take(4))
         return width, height, (await self._take(length)).decode()
 
     async def screen(self) -> int:
-        """Ask for all of the screen; how many bytes of pixels came."""
+        """Request the entire screen and return the number of pixel bytes received."""
         pixel_format = struct.pack(">BBBBHHHBBBxxx", 32, 24, 0, 1, 255, 255, 255, 16, 8, 0)
         await self._write(b"\0\0\0\0" + pixel_format)
         await self._write(struct.pack(">BxHi", 2, 1, 0))

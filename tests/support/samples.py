@@ -1,4 +1,4 @@
-"""Values with every field set, derived from a Struct's types alone."""
+"""Generates values with every field set, from only the type hints of a Struct."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from blixard.model.base import Value
 V = TypeVar("V", bound=Value)
 
 _hints = cache(typing.get_type_hints)
-"""Slower by far than all the rest."""
+"""Cached, because resolving type hints is by far the slowest step."""
 
 
 def sample(cls: type[V], seed: int = 1) -> V:
-    """A `cls` in which no field is empty; another seed gives another value."""
+    """Return a `cls` with no empty field. Different seeds give different values."""
     hints = _hints(cls)
     return cls(
         **{name: _of(hint, name, seed + at) for at, (name, hint) in enumerate(hints.items())}

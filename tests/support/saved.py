@@ -1,4 +1,4 @@
-"""A text saved again as people and programs do, and what its reader has to make of that."""
+"""Checks a parser on variants of a text file: encodings, layouts and typing errors."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import NamedTuple
 _QUOTED = re.compile(r'"([^"\n]*)"')
 _KEY = re.compile(r'^[ \[{"-]*(\w+)', re.MULTILINE)
 _OWN_WORDS = ("lan", "systemctl")
-"""What the tests' texts name themselves: in capitals it is rightly something else."""
+"""User-chosen names in the test texts. Changing their case legitimately changes the meaning."""
 
 
 class Saved(NamedTuple):
-    """A file. `line` is that of its one fault; 0 where it has none, and has to be understood."""
+    """A file variant. `line` is the line of its only fault, or 0 if the file must be accepted."""
 
     name: str
     data: bytes
@@ -22,13 +22,13 @@ class Saved(NamedTuple):
 
 
 class Said(Exception):
-    """What a reader tells its user, as an error or a warning."""
+    """An error or a warning that a parser shows to the user."""
 
 
 def variants(text: str, comment: str = "") -> Iterator[Saved]:
-    """Files that differ from the text in one way each.
+    """Yield files that each differ from the text in one way.
 
-    :param comment: what begins one in the text's language, if it has any.
+    :param comment: the comment marker of the text's language, if it has comments.
     """
     yield from _encodings(text)
     for name, other in _layouts(text, comment):
@@ -94,20 +94,22 @@ def _line(text: str, offset: int) -> int:
 async def misread(
     text: str, read: Callable[[bytes], Awaitable[object]], *, comment: str = "", fields: str = ""
 ) -> list[str]:
-    """The variants that give neither the text's own result nor a message with the fault's place.
+    """Return the variants that give neither the original result nor an error locating the fault.
 
-    :param read: gives the result of a file, or raises Said.
-    :param fields: a pattern for messages that name a field in place of a line.
+    :param read: parses a file and returns the result, or raises Said.
+    :param fields: a pattern for messages that name a field instead of a line.
     """
     clean, wrong = await read(text.encode()), []
-    for one in variants(text, comment):
+    for variant in variants(text, comment):
         try:
-            if (result := await read(one.data)) != clean:
-                wrong.append(f"{one.name}: silently {result}")
+            if (result := await read(variant.data)) != clean:
+                wrong.append(f"{variant.name}: silently {result}")
         except Said as said:
             lines = {int(line) for line in re.findall(r"(?:line |\.toml:)(\d+)", str(said))}
             # YAML notices some faults only in the next line.
-            placed = lines & {one.line, one.line + 1} or (fields and re.match(fields, str(said)))
-            if not one.line or not placed:
-                wrong.append(f"{one.name}: {said}")
+            placed = lines & {variant.line, variant.line + 1} or (
+                fields and re.match(fields, str(said))
+            )
+            if not variant.line or not placed:
+                wrong.append(f"{variant.name}: {said}")
     return wrong

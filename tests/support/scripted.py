@@ -1,4 +1,4 @@
-"""A dispatcher whose answers a test writes: the far side of a wire under test."""
+"""A dispatcher with scripted replies, for testing transports."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ Stream = Callable[[Call], AsyncIterator[Value]]
 class ScriptedDispatcher:
     """Implements blixard.services.call.Dispatcher.
 
-    Unscripted methods answer with a sample of their reply type (a stream with several), after
-    an upload's body has been read. `calls` has every call that came through.
+    An unscripted method reads any upload body and returns a sample of its reply type, or several
+    samples for a stream. `calls` records every call.
     """
 
     def __init__(self) -> None:

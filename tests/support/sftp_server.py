@@ -1,4 +1,4 @@
-"""An SFTP server that lies, stalls and gives little, on paramiko's server side."""
+"""A paramiko SFTP server that can report wrong sizes, stall and return short reads."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ import paramiko
 
 @dataclass(frozen=True)
 class Behaviour:
-    """What is done to the one file there is.
+    """How the server presents its only file.
 
-    `size` is what is said of it (None: nothing), `part` how much one read gives at most,
-    `stall_at` from which offset on reads are never answered.
+    `size` is the reported size (None: not reported, -1: the true size). `part` is the maximum size
+    of a read. Reads at or beyond the offset `stall_at` are never answered.
     """
 
     content: bytes
@@ -43,19 +43,19 @@ class _Handle(paramiko.SFTPHandle):
         return _attributes(self._how)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because no real file is open."""
 
 
 def _attributes(how: Behaviour) -> paramiko.SFTPAttributes:
-    said = paramiko.SFTPAttributes()
-    said.st_mode = how.mode
-    said.st_size = len(how.content) if how.size == -1 else how.size
-    return said
+    attributes = paramiko.SFTPAttributes()
+    attributes.st_mode = how.mode
+    attributes.st_size = len(how.content) if how.size == -1 else how.size
+    return attributes
 
 
 @dataclass
 class SftpServer:
-    """Where it listens, its host key as a line of known_hosts, and how many came."""
+    """The server's port, its known_hosts line, and the number of connections so far."""
 
     port: int
     known: str
@@ -64,7 +64,7 @@ class SftpServer:
 
 @contextmanager
 def sftp_server(how: Behaviour, home: Path) -> Iterator[SftpServer]:
-    """Serve anybody; the host key is made anew."""
+    """Run a server that accepts any public key. `home` is the path of its private host key."""
     key = paramiko.Ed25519Key.from_private_key_file(str(home))
     released = threading.Event()
 
@@ -115,7 +115,7 @@ def sftp_server(how: Behaviour, home: Path) -> Iterator[SftpServer]:
 
 @contextmanager
 def raw_server(first: bytes) -> Iterator[int]:
-    """Says something once to whoever connects, and no more."""
+    """Run a server that sends `first` to each client and nothing more. Yield its port."""
     listener = socket.create_server(("127.0.0.1", 0))
     peers: list[socket.socket] = []
 

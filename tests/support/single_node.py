@@ -1,4 +1,4 @@
-"""Writes what the single-node engine of 0.2.0 left behind."""
+"""Writes files in the format of the single-node engine of 0.2.0."""
 
 from __future__ import annotations
 
@@ -26,6 +26,6 @@ def write_snapshot(root: Path, snapshot: Snapshot) -> Path:
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
-    """The bytes of a snapshot file."""
+    """Return the bytes of a snapshot file."""
     head = HEAD.pack(MAGIC, VERSION, snapshot.index, len(snapshot.data))
     return head + hashlib.sha256(head + snapshot.data).digest() + snapshot.data

@@ -13,7 +13,7 @@ from tests.support.sshd import Sshd, program, sshd
 
 @dataclass
 class Home:
-    """What stands for ~/.ssh: `write` replaces the configuration of the host ``node1``."""
+    """A substitute for ~/.ssh. `write` replaces the configuration of the host ``node1``."""
 
     path: Path
     server: Sshd
@@ -37,7 +37,7 @@ class Home:
 
 @pytest.fixture(scope="session")
 def start_sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Sshd]]:
-    """start_sshd(options...) -> a server with them, started once."""
+    """A function that returns a server with the given options, started once per option set."""
     if program() is None:
         pytest.skip("needs sshd")
     running = {}
@@ -60,7 +60,7 @@ def home(
     monkeypatch: pytest.MonkeyPatch,
     request: pytest.FixtureRequest,
 ) -> Home:
-    """A configuration that everything finds that runs ssh by its name."""
+    """An SSH configuration used by every program that finds ssh through PATH."""
     options = getattr(request, "param", ())
     place = Home(tmp_path / "ssh", start_sshd(*options))
     place.path.mkdir()

@@ -1,4 +1,4 @@
-"""OpenSSH's own server on loopback, and a proxy before it that cuts connections."""
+"""Runs OpenSSH's sshd on loopback, and a proxy in front of it that cuts connections."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pathlib import Path
 
 @dataclass(frozen=True)
 class Sshd:
-    """A running server: its host key (``TYPE BASE64``), and a key that it lets in."""
+    """A running server, with its host key (``TYPE BASE64``) and an authorized user key."""
 
     port: int
     user: str
@@ -23,17 +23,17 @@ class Sshd:
     key_file: Path
 
     def known(self, port: int | None = None, host: str = "127.0.0.1") -> str:
-        """A line of known_hosts for it, also when it is reached by another port."""
+        """Return the server's known_hosts line, optionally for another port or host."""
         return f"[{host}]:{port or self.port} {self.host_key}\n"
 
 
 def program() -> str | None:
-    """The path of sshd, or None."""
+    """Return the path of sshd, or None."""
     return shutil.which("sshd", path="/usr/sbin:/usr/bin")
 
 
 def make_key(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
-    """A private key, and its public one beside it."""
+    """Generate a key pair at `path` and return the private key's path."""
     bits = ("-b", "2048") if kind == "rsa" else ()
     keygen = ["ssh-keygen", "-q", "-t", kind, *bits, "-N", passphrase, "-f", str(path)]
     subprocess.run(keygen, check=True)
@@ -81,9 +81,9 @@ def sshd(home: Path, *options: str, key_kind: str = "ed25519") -> Iterator[Sshd]
 
 @dataclass
 class Proxy:
-    """Hands bytes on; `cuts` says for each connection after how many from the server it ends.
+    """A proxy's state. `cuts` has, per connection, the bytes from the server after which it ends.
 
-    `handed` counts those bytes, for each connection.
+    `handed` counts the bytes forwarded from the server, per connection.
     """
 
     port: int
@@ -95,14 +95,14 @@ class Proxy:
     _cut: asyncio.Event = field(default_factory=asyncio.Event)
 
     def cut(self) -> None:
-        """End the connections there are."""
+        """Close all current connections."""
         self._cut.set()
         self._cut = asyncio.Event()
 
 
 @asynccontextmanager
 async def proxy(to_port: int, *cuts: int) -> AsyncIterator[Proxy]:
-    """A proxy on loopback; connections after the ones that `cuts` names stay whole."""
+    """Run a proxy on loopback. Connections beyond those listed in `cuts` are not cut."""
     state = Proxy(0, list(cuts))
     async with asyncio.TaskGroup() as group:
 
@@ -110,9 +110,9 @@ async def proxy(to_port: int, *cuts: int) -> AsyncIterator[Proxy]:
             cut = state.cuts[state.connections] if state.connections < len(state.cuts) else None
             state.connections += 1
             state.handed.append(0)
-            there, back = await asyncio.open_connection("127.0.0.1", to_port)
+            server_reader, back = await asyncio.open_connection("127.0.0.1", to_port)
             outward = group.create_task(_pump(reader, back))
-            inward = group.create_task(_pump(there, writer, state.handed, cut))
+            inward = group.create_task(_pump(server_reader, writer, state.handed, cut))
             order = group.create_task(state._cut.wait())
             state.begun.set()
             await asyncio.wait({outward, inward, order}, return_when=asyncio.FIRST_COMPLETED)
@@ -136,7 +136,7 @@ async def _pump(
     handed: list[int] | None = None,
     left: int | None = None,
 ) -> None:
-    """Hand bytes on until one end closes, or so many are through."""
+    """Forward bytes until one end closes or `left` bytes have been sent."""
     own = len(handed or ()) - 1
     try:
         while left != 0 and (data := await reader.read(min(left or 65536, 65536))):

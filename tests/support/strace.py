@@ -1,4 +1,4 @@
-"""System calls of a running process, by strace."""
+"""Traces the system calls of a running process with strace."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ import pytest
 
 WRITES_AND_SYNCS = "trace=write,pwrite64,writev,sendto,sendmsg,fdatasync,fsync"
 OPTIONS = ("-f", "-y", "-s", "65536", "-e", WRITES_AND_SYNCS)
-"""Follow threads, name files, show whole writes: what tests.support.durability wants."""
+"""Follow threads, show paths and complete writes, as tests.support.durability requires."""
 
 _ATTACHED = re.compile(r"Process \d+ attached")
 
 
 def require_strace(scratch: Path) -> str:
-    """The path of strace; skips the test where it is missing or ptrace is not permitted."""
+    """Return the path of strace. Skip the test if it is missing or ptrace is not permitted."""
     path = shutil.which("strace")
     if path is None:
         pytest.skip("strace is not installed")
@@ -36,7 +36,10 @@ def require_strace(scratch: Path) -> str:
 
 @contextmanager
 def attached(strace: str, pid: int, output: Path) -> Iterator[None]:
-    """Trace a process and all its threads into a file; the block ends when the process has."""
+    """Trace a process and its threads to a file.
+
+    On leaving the block, wait for the process to exit.
+    """
     command = [strace, *OPTIONS, "-o", str(output), "-p", str(pid)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         assert tracer.stderr is not None

@@ -1,4 +1,4 @@
-"""Tasks that a test starts, looks at, and awaits itself."""
+"""Starts tasks that a test inspects and awaits itself."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ T = TypeVar("T")
 
 
 def begin(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """Run ``work`` beside the test; the test awaits the task, and so sees a failure."""
+    """Run ``work`` concurrently. The test must await the task to see a failure."""
     return asyncio.get_running_loop().create_task(work)

@@ -1,4 +1,4 @@
-"""The trace checker itself, on traces written by hand."""
+"""Tests the durability checker on handwritten traces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a killed run left goes; what a running one uses stays."""
+"""Tests that domains of killed runs are removed, and domains of active runs are kept."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DOMAIN = """\
 
 @pytest.fixture
 def directories() -> Iterator[list[Path]]:
-    """One that is in use, one that nobody holds, one that is gone, and one that is not ours."""
+    """Four directories: locked, unlocked, deleted, and not a scratch directory."""
     if not virsh("version"):
         pytest.skip("qemu:///system cannot be opened on this host")
     with ExitStack() as stack:

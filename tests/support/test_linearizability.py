@@ -1,4 +1,4 @@
-"""The checker itself: histories that are right, and ones that are not."""
+"""Tests the linearizability checker on valid and invalid histories."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ def lost(begun: int, call: Hashable) -> Operation:
 GOOD: list[tuple[Model, list[Operation]]] = [
     (Register(), []),
     (Register(), [op(1, 2, Read(), None), op(3, 4, Write(1)), op(5, 6, Read(), 1)]),
-    # Reads beside a write may see it or not, in the order of time.
+    # Reads concurrent with a write may see the old value, then the new value.
     (Register(), [op(1, 9, Write(1)), op(2, 3, Read(), None), op(4, 5, Read(), 1)]),
     (Register(), [op(1, 9, Write(1)), op(1, 9, Write(2)), op(10, 11, Read(), 1)]),
-    # A write without an answer takes effect late, or never.
+    # A lost write takes effect late, or never.
     (Register(), [lost(1, Write(1)), op(2, 3, Read(), None), op(4, 5, Read(), 1)]),
     (Register(), [lost(1, Write(1)), op(2, 3, Write(2)), op(4, 5, Read(), 2)]),
     (Register(), [op(1, 2, Write(1)), op(3, 9, Swap(1, 2), True), op(3, 9, Swap(1, 3), False)]),
@@ -71,12 +71,12 @@ GOOD: list[tuple[Model, list[Operation]]] = [
 ]
 
 BAD: list[tuple[Model, list[Operation]]] = [
-    # A read of what was never written, of the past, and back in time.
+    # Reads of a value never written, of a stale value, and of an older value after a newer.
     (Register(), [op(1, 2, Read(), 1)]),
     (Register(), [op(1, 2, Write(1)), op(3, 4, Write(2)), op(5, 6, Read(), 1)]),
     (Register(), [op(1, 9, Write(1)), op(2, 3, Read(), 1), op(4, 5, Read(), None)]),
     (Register(), [op(1, 2, Write(1)), op(3, 9, Swap(1, 2), True), op(3, 9, Swap(1, 3), True)]),
-    # What had no answer takes effect once: not again after it was overwritten.
+    # A lost write takes effect only once: it cannot reappear after being overwritten.
     (
         Register(),
         [
@@ -86,9 +86,9 @@ BAD: list[tuple[Model, list[Operation]]] = [
             op(6, 7, Read(), 1),
         ],
     ),
-    # ... and not before it was called.
+    # A lost write cannot take effect before it was called.
     (Register(), [op(1, 2, Read(), 1), lost(3, Write(1))]),
-    # An acknowledged change is lost, and one is carried out twice.
+    # An acknowledged change is lost, or is applied twice.
     (Register(), [op(1, 2, Add(1), 1), op(3, 4, Read(), None)]),
     (Register(), [op(1, 2, Add(1), 1), op(3, 4, Add(1), 3)]),
     (VmGroup(), [op(1, 2, Create("a", "x")), op(3, 4, Create("a", "y"))]),
@@ -97,7 +97,7 @@ BAD: list[tuple[Model, list[Operation]]] = [
         VmGroup(),
         [op(1, 2, Create("a", "x")), op(3, 4, Delete("a")), op(5, 6, Get("a"), Seen("a", "x"))],
     ),
-    # A list that never was: one half is of the past, the other is not.
+    # A list that is not atomic: it has an old version of one VM and a newer version of another.
     (
         VmGroup(),
         [
@@ -131,9 +131,9 @@ def test_keys_are_objects_of_their_own() -> None:
 
 
 def by_trying_everything(history: list[Operation], model: Model) -> bool:
-    """Whether some order explains the history, without some of the calls that have no answer."""
-    answered = [one for one in history if one.answer is not UNKNOWN]
-    lost = [one for one in history if one.answer is UNKNOWN]
+    """Check linearizability by brute force, trying every order and every subset of lost calls."""
+    answered = [operation for operation in history if operation.answer is not UNKNOWN]
+    lost = [operation for operation in history if operation.answer is UNKNOWN]
     return any(
         _explains(order, model)
         for count in range(len(lost) + 1)
@@ -145,11 +145,15 @@ def by_trying_everything(history: list[Operation], model: Model) -> bool:
 def _explains(order: Iterable[Operation], model: Model) -> bool:
     states: set[State] = {model.initial}
     latest_begin = 0
-    for one in order:
-        if one.answer is not UNKNOWN and one.ended < latest_begin:
-            return False  # it had ended when one before it in this order began
-        latest_begin = max(latest_begin, one.begun)
-        states = {after for state in states for after in model.step(state, one.call, one.answer)}
+    for operation in order:
+        if operation.answer is not UNKNOWN and operation.ended < latest_begin:
+            return False  # this call ended before an earlier call in the order began
+        latest_begin = max(latest_begin, operation.begun)
+        states = {
+            after
+            for state in states
+            for after in model.step(state, operation.call, operation.answer)
+        }
     return bool(states)
 
 
@@ -178,7 +182,7 @@ def _any_operation(rng: random.Random, kinds: tuple[type, ...]) -> Operation:
 
 
 def run_of(rng: random.Random, clients: int, calls: int, lost_share: float) -> list[Operation]:
-    """A history of a real register: each call takes effect somewhere between begin and end."""
+    """Generate a valid register history: each call takes effect between its begin and end."""
     free = [0] * clients
     drawn = []
     for number in range(calls):
@@ -190,7 +194,7 @@ def run_of(rng: random.Random, clients: int, calls: int, lost_share: float) -> l
         drawn.append((effect, begun, ended, Write(number) if rng.random() < 0.5 else Read()))
     value: State = None
     history = []
-    for _, begun, ended, call in sorted(drawn, key=lambda one: one[0]):
+    for _, begun, ended, call in sorted(drawn, key=lambda item: item[0]):
         gone = rng.random() < lost_share
         if isinstance(call, Write):
             if gone and rng.random() < 0.5:
@@ -204,10 +208,10 @@ def run_of(rng: random.Random, clients: int, calls: int, lost_share: float) -> l
 
 
 def test_long_histories_with_many_lost_calls_are_judged() -> None:
-    """Lost calls stay open for ever: without care each one would double the work."""
+    """Lost calls stay open forever, so without pruning each would double the work."""
     rng = random.Random(3)
     history = run_of(rng, clients=4, calls=800, lost_share=0.02)
-    assert sum(one.answer is UNKNOWN for one in history) > 5
+    assert sum(operation.answer is UNKNOWN for operation in history) > 5
     assert check(history, Register()) is None
-    last = max(one.ended for one in history)
+    last = max(operation.ended for operation in history)
     assert check([*history, op(last + 1, last + 2, Read(), -1)], Register()) is not None

@@ -1,4 +1,4 @@
-"""The network that tests cut."""
+"""Tests the partitionable test network."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.partitions import Partitions
 
-# Connects when it is told to, then sends each line that it is given, and prints what comes back.
+# Connects after the first input line, then sends each further line and prints the reply.
 _TALKER = """
 import socket, sys
 host, port = sys.argv[1].split(":")
@@ -29,7 +29,7 @@ with socket.socket(family) as connection, connection.makefile("rw") as file:
 
 
 class Talker:
-    """A process that talks to an echo through the relay."""
+    """A process that connects to an echo server through the relay."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self.process = process
@@ -64,7 +64,7 @@ async def talker(address: str, version: str) -> AsyncIterator[Talker]:
 
 
 class Echo:
-    """Answers each line with itself, and says what has come so far."""
+    """Echoes each line and records the lines received."""
 
     def __init__(self) -> None:
         self.heard: asyncio.Queue[str] = asyncio.Queue()
@@ -103,7 +103,7 @@ async def test_a_way_is_cut_in_one_direction_for_one_process() -> None:
             await says(name, "1")
             assert await talkers[name].hears() == "1"
 
-        network.cut("echo", "a")  # a is heard, and hears nothing
+        network.cut("echo", "a")  # a can send, but receives nothing
         await says("a", "2")
         await says("b", "2")
         assert await talkers["b"].hears() == "2"
@@ -111,7 +111,7 @@ async def test_a_way_is_cut_in_one_direction_for_one_process() -> None:
             async with asyncio.timeout(0.1):
                 await talkers["a"].hears()
 
-        network.split(["a"], ["b", "echo"])  # nor is it heard any more
+        network.split(["a"], ["b", "echo"])  # now a cannot send either
         await talkers["a"].say("3")
         await says("b", "3")
         network.heal()

@@ -1,4 +1,4 @@
-"""Another clock of the day for one daemon, which can be set while it runs."""
+"""An adjustable wall clock for one daemon, which can be set while the daemon runs."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ time.time_ns, datetime.datetime = _time_ns, _Datetime
 
 
 class ClockOfTheDay:
-    """How far a host's clock is ahead of the right time, in seconds.
+    """A wall clock offset, in seconds ahead of the real time.
 
-    `prelude` is for `DaemonProcess`: the daemon goes by this clock then. ``time.time`` is left
-    alone, since grpc compares it with the system's clock; TLS goes by that too.
+    Pass `prelude` to `DaemonProcess` to make the daemon use this clock. ``time.time`` is not
+    patched, because grpc compares it with the system clock. TLS also uses the system clock.
     """
 
     def __init__(self, file: Path, ahead: int = 0) -> None:
@@ -33,7 +33,7 @@ class ClockOfTheDay:
         self.set(ahead)
 
     def set(self, ahead: int) -> None:
-        """Somebody sets the clock."""
+        """Set the offset in seconds."""
         new = self._file.with_suffix(".new")
         new.write_text(str(ahead))
-        new.replace(self._file)  # at once: it is read at any time
+        new.replace(self._file)  # atomic, because the daemon may read it at any time

@@ -1,4 +1,4 @@
-"""A word kept in a TPM 2.0, and read again: commands, and shell lines for the test guest.
+"""TPM 2.0 commands, and shell lines for the test guest, that store a word and read it back.
 
 The commands are those of the TPM 2.0 Library, part 3, section 31, with the owner's empty password.
 """
@@ -27,7 +27,7 @@ def _asking(command: bytes) -> str:
 
 
 def commands_keeping(word: bytes) -> tuple[bytes, bytes]:
-    """Those that store a word of eight bytes."""
+    """Return the commands that store a word of eight bytes."""
     public = struct.pack(">IHIHH", _INDEX, 0x000B, 0x00020002, 0, WORD_BYTES)
     return (
         _command(_DEFINE, (_OWNER,), struct.pack(">HH", 0, len(public)) + public),
@@ -36,9 +36,9 @@ def commands_keeping(word: bytes) -> tuple[bytes, bytes]:
 
 
 def keeping(word: bytes) -> str:
-    """The line that stores it."""
+    """Return the shell line that stores the word."""
     return "; ".join(map(_asking, commands_keeping(word)))
 
 
 READING = _asking(_command(_READ, (_OWNER, _INDEX), struct.pack(">HH", WORD_BYTES, 0)))
-"""Prints the TPM's answer, which has the word."""
+"""Shell line that prints the TPM's response, which contains the word."""

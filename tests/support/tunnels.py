@@ -1,4 +1,4 @@
-"""Nodes that carry migrations to each other, each with a real process; no daemons."""
+"""Runs the migration tunnels of several nodes as real processes, without daemons."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NAMES = ("control", "disks", "memory", "files")
 
 
 class TunnelHost:
-    """One node. `sockets` are those of a guest that moves, `libvirt` is where libvirtd would be."""
+    """One node. `sockets` belong to a migrating guest, and `libvirt` is libvirtd's socket path."""
 
     def __init__(
         self,
@@ -61,17 +61,17 @@ class TunnelHost:
 
     @property
     def pid(self) -> int:
-        """The process that carries."""
+        """The PID of the tunnel process."""
         running = self.tunnels.carrier.keeper.running
         assert running is not None
         return running.pid
 
     def carried(self, sent: int, received: int) -> None:
-        """As Observer.carried."""
+        """Implement Observer.carried."""
         self.counted.update(sent=sent, received=received)
 
     def lane_refused(self, why: str) -> None:
-        """As Observer.lane_refused."""
+        """Implement Observer.lane_refused."""
         self.refused[why] += 1
 
     def _failed(self, error: BaseException) -> None:
@@ -79,7 +79,7 @@ class TunnelHost:
 
 
 class Guest:
-    """What listens at the target: gives each connection by the name of its socket."""
+    """The listeners on the target. `came` queues the accepted connections by socket name."""
 
     def __init__(self, host: TunnelHost) -> None:
         self.host = host
@@ -87,14 +87,14 @@ class Guest:
         self._servers: list[asyncio.Server] = []
 
     async def listen(self, *names: str) -> None:
-        """Begin to listen on some."""
+        """Listen on the named sockets."""
         self.host.vm.mkdir(exist_ok=True)
         for name in names:
             path = self.host.libvirt if name == "control" else getattr(self.host.sockets, name)
             self._servers.append(await asyncio.start_unix_server(self.taking(name), path))
 
     def taking(self, name: str) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]:
-        """What a server does with the connections that come for a stream."""
+        """Return the callback that queues the connections of stream `name`."""
         return lambda reader, writer: self.came[name].put_nowait((reader, writer))
 
     async def close(self) -> None:
@@ -103,27 +103,27 @@ class Guest:
 
 
 async def opened(hosts: list[TunnelHost]) -> Tunnel:
-    """From n1 to n2."""
+    """Open a tunnel from n1 to n2."""
     offer = await hosts[1].tunnels.admit("n1", "move-1", hosts[1].sockets)
     return await hosts[0].tunnels.open(offer, hosts[0].sockets)
 
 
 async def connected(hosts: list[TunnelHost], guest: Guest, name: str) -> tuple[Streams, Streams]:
-    """Both ends of one stream."""
+    """Open one stream and return both ends."""
     here = await asyncio.open_unix_connection(getattr(hosts[0].sockets, name))
     return here, await guest.came[name].get()
 
 
 def elsewhere(host: TunnelHost) -> Sockets:
-    """Those of another guest."""
+    """Return the sockets of a second guest."""
     directory = host.vm.with_name("other")
     return Sockets(**{name: str(directory / name) for name in NAMES})
 
 
 def be_source() -> None:
-    """Be the daemon of n1 with a tunnel open, until it is killed.
+    """Act as the daemon of n1 with an open tunnel, until killed.
 
-    Standard input has the root, the members, its credentials, and the offer.
+    Reads the pickled root, members, credentials and offer from standard input.
     """
     root, members, credentials, offer = pickle.load(sys.stdin.buffer)
 

@@ -1,4 +1,4 @@
-"""A UDP relay with the faults of a path: delay, loss, reordering, a narrow link, silence."""
+"""A UDP relay that injects delay, loss, reordering, a bandwidth limit or a complete outage."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from blixard.transport.quic.engine.udp import Address, UdpSocket
 
 @dataclass(frozen=True, kw_only=True)
 class Path:
-    """What happens to datagrams, the same both ways.
+    """The faults applied to datagrams, in both directions.
 
-    :param delay_seconds: each way.
-    :param loss: the share that is lost.
-    :param reordered: the share that comes `delay_seconds` later than the others.
-    :param bytes_per_second: of the whole link, for all clients; 0: no limit.
-    :param queue_bytes: how much waits for a narrow link before the rest is lost.
-    :param longest: longer datagrams are lost.
+    :param delay_seconds: the one-way delay.
+    :param loss: the fraction that is dropped.
+    :param reordered: the fraction that is delayed by another `delay_seconds`.
+    :param bytes_per_second: the bandwidth shared by all clients; 0 means no limit.
+    :param queue_bytes: the queue size under a bandwidth limit. Excess datagrams are dropped.
+    :param longest: longer datagrams are dropped.
     """
 
     delay_seconds: float = 0.0
@@ -33,10 +33,10 @@ class Path:
 
 
 class UdpRelay:
-    """Passes datagrams of any number of clients on to an address, and the answers back.
+    """Relays datagrams between any number of clients and one address.
 
-    :param to: HOST and port; a port alone is one of 127.0.0.1.
-    :param at: where it listens itself.
+    :param to: host and port, or only a port on 127.0.0.1.
+    :param at: the relay's listen address.
     """
 
     def __init__(
@@ -71,13 +71,13 @@ class UdpRelay:
         self.port: int = self._front.address[1]
 
     def close(self) -> None:
-        """Listen no more: whoever sends anything is told that nobody has the port."""
+        """Close the socket, so that senders get a port unreachable error."""
         if not self._front.closed:
             self._front.close()
         self.move()
 
     def move(self) -> None:
-        """Let every client have another address, as seen from the server."""
+        """Change every client's source address as the server sees it, like a NAT rebinding."""
         for behind in self._clients.values():
             behind.close()
         self._clients.clear()

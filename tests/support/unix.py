@@ -1,4 +1,4 @@
-"""Being somebody else for a moment, and short directories for sockets."""
+"""Helpers to switch the effective user, and to create short directories for Unix sockets."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ NOBODY = 65534
 
 @contextmanager
 def as_user(uid: int, gid: int) -> Iterator[None]:
-    """Run as another effective user; needs root. The kernel checks sockets by it."""
+    """Run as another effective user, which the kernel uses for socket access. Needs root."""
     groups = os.getgroups()
     os.setgroups([])
     os.setegid(gid)
@@ -29,7 +29,7 @@ def as_user(uid: int, gid: int) -> Iterator[None]:
 
 @contextmanager
 def short_folder() -> Iterator[Path]:
-    """A directory short enough for socket paths; pytest's own is too long."""
+    """Yield a directory short enough for socket paths. pytest's tmp_path is too long."""
     path = Path(tempfile.mkdtemp(prefix="blx-"))
     try:
         yield path

@@ -1,4 +1,4 @@
-"""Backups of VMs on a node in this process, whose store is called nas."""
+"""Helpers for VM backups on an in-process node whose store is named ``nas``."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ KNOWN_ID = "20270131-020000-5f3a9c01"
 
 
 def noise(seed: object, length: int = BLOCK) -> bytes:
-    """Bytes that do not compress, the same for the same seed."""
+    """Return incompressible bytes that are deterministic for a seed."""
     return random.Random(str(seed)).randbytes(length)
 
 
@@ -52,9 +52,12 @@ def volume(node: InProcessNode, name: str) -> Path:
 
 
 def disks(node: InProcessNode, name: str = "web1") -> list[object]:
-    """All that a guest would read: equal for equal disks."""
-    paths = [disk(node, name), *(volume(node, one.volume) for one in node.vm(name).spec.disks)]
-    return [(one.size_bytes, one.blocks()) for one in map(content.Content, paths)]
+    """Return the content of a VM's disks, in a form that compares equal for equal disks."""
+    paths = [
+        disk(node, name),
+        *(volume(node, attached.volume) for attached in node.vm(name).spec.disks),
+    ]
+    return [(data.size_bytes, data.blocks()) for data in map(content.Content, paths)]
 
 
 def _outer(fields: dict[str, Any]) -> dict[str, Any]:
@@ -71,7 +74,7 @@ async def limit_backups(node: InProcessNode, tenant: str = "default", **limits: 
 
 
 async def with_known_backup(node: InProcessNode, name: str) -> None:
-    """A store with the backup KNOWN_ID of a VM."""
+    """Initialize the store and back up a VM with the ID KNOWN_ID."""
     await init(node)
     await take_backup(node.pipeline.core, node.vm(name).uuid, store="", backup_id=KNOWN_ID)
 
@@ -91,7 +94,7 @@ async def listed(node: InProcessNode, name: str = "", **fields: Any) -> r.ListVm
 
 
 async def verdicts(node: InProcessNode, name: str = "", **fields: Any) -> dict[str, str]:
-    """What is wrong with each backup, by its id."""
+    """Verify backups and return the problem of each, by ID."""
     outer = _outer(fields)
     request = r.VerifyVmBackupsRequest(name=name, **fields)
     items = node.stream("VmService/VerifyVmBackups", request, **outer)
@@ -99,13 +102,13 @@ async def verdicts(node: InProcessNode, name: str = "", **fields: Any) -> dict[s
 
 
 async def delete(node: InProcessNode, *backups: VmBackup, **outer: Any) -> r.DeleteVmBackupsReply:
-    request = r.DeleteVmBackupsRequest(backups=tuple(one.id for one in backups))
+    request = r.DeleteVmBackupsRequest(backups=tuple(backup.id for backup in backups))
     reply: r.DeleteVmBackupsReply = await node.call("VmService/DeleteVmBackups", request, **outer)
     return reply
 
 
 async def restore(node: InProcessNode, name: str = "web1", **fields: Any) -> r.RestoreVmProgress:
-    """The last item, once the VM is made."""
+    """Restore a VM, wait until it is defined, and return the last progress item."""
     outer = _outer(fields)
     request = r.RestoreVmRequest(name=name, **fields)
     items = node.stream("VmService/RestoreVm", request, **outer)

@@ -1,4 +1,4 @@
-"""A web server on a loopback address that does what a script says, well-formed or not."""
+"""A loopback web server with scripted responses, which may be malformed."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class Asked:
-    """A request's head; header names in lower case.
+    """A request's target and headers. Header names are lowercase.
 
-    `arrived` waits until the client has so many bytes of the file.
+    `arrived` waits until the client has received the given number of bytes of the file.
     """
 
     target: str
@@ -22,7 +22,7 @@ class Asked:
 
     @property
     def offset(self) -> int:
-        """Where the range asked for begins; 0 without one."""
+        """The start of the requested range, or 0 without a Range header."""
         text = self.headers.get("range", "bytes=0-")
         return int(text.removeprefix("bytes=").removesuffix("-"))
 
@@ -32,10 +32,10 @@ Answer = Callable[[Asked, asyncio.StreamWriter], Awaitable[None]]
 
 @dataclass
 class WebServer:
-    """`answers` are used up in order; the last one stays.
+    """A running server. `answers` are used in order, and the last answer repeats.
 
-    A client that tells `progress` how far it is lets an answer wait for what has arrived: bytes
-    that are still on their way are lost where a connection breaks.
+    If the client reports to `progress`, an answer can wait until data has arrived. That matters
+    because bytes in flight are lost when a connection breaks.
     """
 
     host: str
@@ -64,7 +64,7 @@ class WebServer:
 async def web_server(
     *answers: Answer, host: str = "127.0.0.1", port: int = 0, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[WebServer]:
-    """Serve until the block ends; then no connection is left."""
+    """Serve until the block ends, then close all connections."""
     handlers: set[asyncio.Task[None]] = set()
     served = WebServer(host, 0, "http" if tls is None else "https", list(answers))
 
@@ -83,7 +83,7 @@ async def web_server(
             await answer(asked, writer)
             await writer.drain()
         except (ConnectionError, asyncio.IncompleteReadError):
-            pass  # the client went away, as some tests mean it to
+            pass  # the client disconnected, which some tests intend
         finally:
             handlers.discard(task)
             writer.close()
@@ -103,7 +103,7 @@ def head(status: str, *headers: str) -> bytes:
 
 
 def replies(raw: bytes) -> Answer:
-    """These bytes, and the end of the connection."""
+    """Return an answer that sends `raw` and closes the connection."""
 
     async def answer(asked: Asked, writer: asyncio.StreamWriter) -> None:
         writer.write(raw)
@@ -112,9 +112,9 @@ def replies(raw: bytes) -> Answer:
 
 
 def file(content: bytes, *headers: str, upto: int | None = None) -> Answer:
-    """A file with ranges, as a correct server gives it, cut at an offset where ``upto`` is given.
+    """Return an answer that serves a file with range support, cut off at ``upto`` if given.
 
-    A range is given only where If-Range is absent or names the ETag among the headers.
+    A range is served only if If-Range is absent or matches the ETag in `headers`.
     """
 
     async def answer(asked: Asked, writer: asyncio.StreamWriter) -> None:

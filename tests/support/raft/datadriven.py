@@ -36,29 +36,29 @@ class Directive:
 
     @property
     def words(self) -> list[str]:
-        """The arguments without a value."""
+        """The arguments that have no value."""
         return [key for key, values in self.arguments if not values]
 
     def text(self, key: str, default: str = "") -> str:
-        """The value of ``key=value``."""
+        """Return the value of ``key=value``."""
         values = self.values.get(key)
         return values[0] if values else default
 
     def number(self, key: str, default: int = 0) -> int:
-        """The value of ``key=number``."""
+        """Return the value of ``key=number``."""
         return int(self.text(key, str(default)))
 
     def flag(self, key: str) -> bool:
-        """The value of ``key=true`` or ``key=false``."""
+        """Return the value of ``key=true`` or ``key=false``."""
         return self.text(key, "false") == "true"
 
     def numbers(self, key: str) -> list[int]:
-        """The values of ``key=(1,2)``."""
+        """Return the values of ``key=(1,2)``."""
         return [int(value) for value in self.values.get(key, [])]
 
 
 def read(path: Path) -> Iterator[Directive]:
-    """The directives of a file in order."""
+    """Yield the directives of a file in order."""
     lines = path.read_text().splitlines()
     at = 0
     while at < len(lines):
@@ -100,6 +100,6 @@ def _arguments(text: str) -> list[tuple[str, list[str]]]:
 
 
 def without_log_lines(output: str) -> str:
-    """What is compared: nothing but log lines is the same as "ok"."""
+    """Strip log lines for comparison. Output with only log lines becomes "ok"."""
     kept = [line.rstrip() for line in output.splitlines() if not _LOG_LINE.match(line)]
     return "\n".join(kept) or "ok"

@@ -1,10 +1,14 @@
-"""Several nodes and the messages between them, driven by the directives of a scenario.
+"""Drives several Raft nodes and their messages with the directives of a scenario.
 
-Nothing happens by itself: no time passes and no message arrives unless a directive says so.
-Besides those of the public scenarios: ``restart`` (with ``torn``), ``snapshot``, ``read-index``,
-``commit-index``, ``hard-state`` for what is on disk, ``report-unreachable``, ``report-snapshot``,
-``step`` for messages out of thin air, ``partial-ready`` and ``finish-ready`` for what happens while
-a disk syncs, and ``deliver-msgs`` with ``duplicate`` and ``keep``.
+Time passes and messages arrive only through directives. In addition to the directives of the public
+scenarios, these are supported:
+
+- ``restart`` (optionally ``torn``), ``snapshot``, ``read-index`` and ``commit-index``
+- ``hard-state``, which shows the state on disk
+- ``report-unreachable`` and ``report-snapshot``
+- ``step``, which injects messages
+- ``partial-ready`` and ``finish-ready``, to test events during a disk sync
+- ``deliver-msgs`` with ``duplicate`` and ``keep``
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ ELECTION_TICK, HEARTBEAT_TICK = 3, 1
 
 
 class Store(MemoryStorage):
-    """Storage whose snapshot is always of everything applied."""
+    """Storage whose snapshot always covers all applied entries."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         super().__init__(snapshot)
@@ -57,7 +61,7 @@ class Store(MemoryStorage):
 
 
 class Member:
-    """A node, its disk, and its state machine, which appends each command to what it has."""
+    """A node, its storage, and a state machine that concatenates the commands."""
 
     def __init__(self, config: Config, store: Store) -> None:
         self.config, self.store = config, store
@@ -65,7 +69,7 @@ class Member:
         self.unsynced: Ready | None = None
 
     def restart(self) -> None:
-        """Crash, and come back with what was synced; the state machine is durable by itself."""
+        """Crash and restart from the synced state. The state machine is always durable."""
         applied = self.store.applied.meta
         self.store.set_conf_state(applied.conf_state)
         values = {name: getattr(self.config, name) for name in self.config.__struct_fields__}
@@ -81,7 +85,7 @@ class Member:
         self.store.append(ready.entries)
 
     def apply(self, ready: Ready) -> None:
-        """Apply what is committed."""
+        """Apply the committed entries."""
         for entry in ready.committed_entries:
             data, state = self.store.applied.data, self.store.applied.meta.conf_state
             if entry.kind is EntryKind.NORMAL:
@@ -92,7 +96,7 @@ class Member:
 
 
 class Interaction:
-    """Carries out directives; each gives its output as text."""
+    """Executes directives and returns their output as text."""
 
     def __init__(self) -> None:
         self.members: dict[int, Member] = {}
@@ -135,7 +139,7 @@ class Interaction:
         }
 
     def run(self, directive: Directive) -> str:
-        """The output of one directive; "ok" where there is none."""
+        """Execute one directive and return its output, or "ok" if there is none."""
         self._lines, self._indent = [], ""
         before = self.quiet
         level = directive.text("log-level")
@@ -197,7 +201,10 @@ class Interaction:
             self.members[node] = Member(config, Store(Snapshot(meta, b"")))
 
     def _restart(self, directive: Directive) -> None:
-        """With ``torn``, the entries of what partial-ready took are on disk, and no hard state."""
+        """Restart a node.
+
+        ``torn`` persists the entries of partial-ready, but not the hard state.
+        """
         member = self._member(directive)
         if "torn" in directive.words:
             assert member.unsynced is not None
@@ -205,7 +212,7 @@ class Interaction:
         member.restart()
 
     def _snapshot(self, directive: Directive) -> None:
-        """What the state machine of a node has."""
+        """Print the content of a node's state machine."""
         applied = self._member(directive).store.applied
         self._say(f'{applied.meta.term}/{applied.meta.index} "{applied.data.decode()}"')
 
@@ -214,7 +221,7 @@ class Interaction:
         self._raft_log(directive)
 
     def _send_snapshot(self, directive: Directive) -> None:
-        """What an operator sends by hand: the sender's core knows nothing of it."""
+        """Send a snapshot out of band, without the knowledge of the sender's Raft core."""
         sender, to = map(int, directive.words)
         member = self.members[sender]
         term = member.node.basic_status().hard_state.term
@@ -241,7 +248,7 @@ class Interaction:
         member.node.advance(ready)
 
     def _partial_ready(self, directive: Directive) -> None:
-        """Take a Ready and send what may leave before the sync; nothing is written yet."""
+        """Take a Ready and send the messages allowed before the sync. Nothing is written yet."""
         member = self._member(directive)
         ready = member.node.ready()
         self._say(ready_text(ready))
@@ -249,7 +256,7 @@ class Interaction:
         member.unsynced = ready
 
     def _finish_ready(self, directive: Directive) -> None:
-        """The rest of what partial-ready began: sync, send, apply, advance."""
+        """Complete a partial-ready: sync, apply, send and advance."""
         member = self._member(directive)
         ready, member.unsynced = member.unsynced, None
         assert ready is not None
@@ -312,7 +319,7 @@ class Interaction:
                     self._say(_error_text(error))
 
     def _step(self, directive: Directive) -> None:
-        """Messages out of the input, one a line, as if they came from the network."""
+        """Deliver the messages in the input, one per line, as if from the network."""
         for line in directive.input.splitlines():
             message = parse_message(line)
             self.members[message.to].node.step(message)

@@ -1,8 +1,8 @@
-"""Our own scenarios, in tests/scenarios, and how to write their output anew.
+"""Checks and regenerates the expected output of Blixard's own scenarios in tests/scenarios.
 
     python -m tests.support.raft.scenarios tests/scenarios/figure_8.txt ...
 
-writes what the core does now into the files: read the difference before it is committed.
+This writes the Raft core's current output into the files. Review the diff before committing.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ SCENARIOS = Path(__file__).parents[2] / "scenarios"
 
 
 def difference(path: Path) -> str:
-    """How the core differs from a scenario; empty where it does not."""
+    """Return the first diff between a scenario and the core's output, or an empty string."""
     interaction = Interaction()
     for directive in read(path):
         try:
             got = interaction.run(directive)
-        except Exception as error:  # a broken core may do anything; that is a difference
+        except Exception as error:  # report a crash in the core as a difference
             got = f"{type(error).__name__}: {error}"
         if got != directive.expected:
             lines = unified_diff(
@@ -34,7 +34,7 @@ def difference(path: Path) -> str:
 
 
 def rewritten(path: Path) -> str:
-    """The scenario with the output that the core gives."""
+    """Return the scenario's text with the core's current output."""
     interaction, lines = Interaction(), path.read_text().splitlines()
     found: list[str] = []
     at = 0

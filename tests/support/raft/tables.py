@@ -1,4 +1,4 @@
-"""The directives of the scenarios about quorums and about changes of the configuration."""
+"""Executes the directives of the quorum and configuration change scenarios."""
 
 from __future__ import annotations
 
@@ -15,38 +15,38 @@ _VOTES = {"y": True, "n": False}
 
 
 class Quorums:
-    """``committed`` and ``vote`` of one configuration, ``cfg``, or of two, ``cfg`` and ``cfgj``."""
+    """Runs ``committed`` and ``vote`` on a simple (``cfg``) or joint (``cfgj``) configuration."""
 
     def run(self, directive: Directive) -> str:
-        """The output of one directive."""
-        one, other = _voters(directive, "cfg"), _voters(directive, "cfgj")
-        # One value a voter, in the order of the configurations; a voter in both has one.
-        voters = list(dict.fromkeys([*one, *other]))
+        """Execute one directive and return its output."""
+        incoming, other = _voters(directive, "cfg"), _voters(directive, "cfgj")
+        # Values are listed per voter in configuration order. A voter in both halves appears once.
+        voters = list(dict.fromkeys([*incoming, *other]))
         if directive.command == "vote":
             votes = _by_voter(voters, directive.values.get("votes", []))
-            return self._vote(one, other, {v: _VOTES[text] for v, text in votes.items()})
+            return self._vote(incoming, other, {v: _VOTES[text] for v, text in votes.items()})
         indexes = _by_voter(voters, directive.values.get("idx", []))
         known = {voter: int(text) for voter, text in indexes.items()}
         joint = "cfgj" in directive.values or "cfgj" in directive.words
-        return self._committed(one, other, known, joint=joint)
+        return self._committed(incoming, other, known, joint=joint)
 
-    def _vote(self, one: list[int], other: list[int], votes: dict[int, bool]) -> str:
-        result = quorum.joint_vote(one, other, votes)
-        assert result is quorum.joint_vote(other, one, votes), "a joint vote has no order"
+    def _vote(self, incoming: list[int], other: list[int], votes: dict[int, bool]) -> str:
+        result = quorum.joint_vote(incoming, other, votes)
+        assert result is quorum.joint_vote(other, incoming, votes), "a joint vote has no order"
         if not other:
-            assert result is quorum.majority_vote(one, votes)
+            assert result is quorum.majority_vote(incoming, votes)
         return f"Vote{result.name.capitalize()}"
 
     def _committed(
-        self, one: list[int], other: list[int], known: dict[int, int], *, joint: bool
+        self, incoming: list[int], other: list[int], known: dict[int, int], *, joint: bool
     ) -> str:
-        first, second = _reached(one, known), _reached(other, known)
+        first, second = _reached(incoming, known), _reached(other, known)
         index = quorum.joint_index(first, second)
         assert index == quorum.joint_index(second, first), "a joint quorum has no order"
         if not joint:
             assert index == quorum.majority_index(first)
-        assert index == _index_by_counting(one, other, known)
-        return "\n".join(_bars(one, other, known)) + _index_text(index)
+        assert index == _index_by_counting(incoming, other, known)
+        return "\n".join(_bars(incoming, other, known)) + _index_text(index)
 
 
 def _voters(directive: Directive, key: str) -> list[int]:
@@ -62,22 +62,22 @@ def _reached(voters: list[int], known: dict[int, int]) -> list[int]:
     return [known.get(voter, 0) for voter in voters]
 
 
-def _index_by_counting(one: list[int], other: list[int], known: dict[int, int]) -> int:
-    """The same by the definition: the highest index that enough voters of each half have."""
+def _index_by_counting(incoming: list[int], other: list[int], known: dict[int, int]) -> int:
+    """Compute the commit index by definition: the highest index on a quorum of each half."""
 
     def enough(voters: list[int], index: int) -> bool:
         have = sum(known.get(voter, 0) >= index for voter in voters)
         return not voters or have > len(voters) // 2
 
-    if not one and not other:
+    if not incoming and not other:
         return quorum.UNBOUNDED
     candidates = [0, *known.values()]
-    return max(i for i in candidates if i == 0 or (enough(one, i) and enough(other, i)))
+    return max(i for i in candidates if i == 0 or (enough(incoming, i) and enough(other, i)))
 
 
-def _bars(one: list[int], other: list[int], known: dict[int, int]) -> Iterator[str]:
-    """A bar for each voter, as long as the number of voters that it is ahead of."""
-    voters = sorted({*one, *other})
+def _bars(incoming: list[int], other: list[int], known: dict[int, int]) -> Iterator[str]:
+    """Yield a bar for each voter, whose length is the number of voters it is ahead of."""
+    voters = sorted({*incoming, *other})
     if not voters:
         yield "<empty majority quorum>"
         return
@@ -91,7 +91,7 @@ def _bars(one: list[int], other: list[int], known: dict[int, int]) -> Iterator[s
         ahead = sum(
             (known.get(v, 0), v) < (index, voter) for v in voters if (known.get(v, 0) != index)
         )
-        # Among equals the one with the lower id is behind, but not shown to be.
+        # Voters with equal indexes get equal bars, although the lower ID sorts first.
         yield f"{'x' * ahead}>{' ' * (width - ahead)} {index:5}    (id={voter})"
     yield ""
 
@@ -101,14 +101,14 @@ def _index_text(index: int) -> str:
 
 
 class Changes:
-    """``simple``, ``enter-joint`` and ``leave-joint``; each directive is one entry further on."""
+    """Runs ``simple``, ``enter-joint`` and ``leave-joint``. Each advances the log by one entry."""
 
     def __init__(self) -> None:
         self.tracker = Tracker(0, 10, NO_LIMIT)
         self.last_index = 0
 
     def run(self, directive: Directive) -> str:
-        """The output of one directive."""
+        """Execute one directive and return its output."""
         changes = parse_changes(directive.input)
         try:
             if directive.command == "simple":

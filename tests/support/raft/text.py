@@ -1,4 +1,4 @@
-"""How the scenarios write entries, messages, Ready, and the progress of nodes."""
+"""Formats and parses entries, messages, Ready and node progress for the scenarios."""
 
 from __future__ import annotations
 
@@ -44,12 +44,12 @@ _LETTERS = {op: letter for letter, op in _OPS.items()}
 
 
 def parse_changes(text: str) -> tuple[ConfChangeSingle, ...]:
-    """``v1 l2 r3 u4``: add a voter, add a learner, remove, update."""
+    """Parse changes such as ``v1 l2 r3 u4``: add a voter, add a learner, remove, update."""
     return tuple(ConfChangeSingle(_OPS[word[0]], int(word[1:])) for word in text.split())
 
 
 def entry_text(entry: Entry) -> str:
-    """``term/index kind data``."""
+    """Format an entry as ``term/index kind data``."""
     head = f"{entry.term}/{entry.index} {_ENTRIES[entry.kind]}"
     if entry.kind is EntryKind.NORMAL:
         # Go's %q, which for text without control characters is a JSON string.
@@ -59,12 +59,12 @@ def entry_text(entry: Entry) -> str:
 
 
 def message_kind(kind: MessageKind) -> str:
-    """``MsgAppResp`` for APP_RESP."""
+    """Return the scenario name of a message kind, such as ``MsgAppResp`` for APP_RESP."""
     return "Msg" + "".join(part.capitalize() for part in kind.name.split("_"))
 
 
 def message_text(message: Message) -> str:
-    """One line, or several with a snapshot or with more than one entry."""
+    """Format a message. A snapshot or multiple entries take additional lines."""
     text = (
         f"{message.sender}->{message.to} {message_kind(message.kind)} "
         f"Term:{message.term} Log:{message.log_term}/{message.index}"
@@ -92,7 +92,7 @@ _ENTRY = re.compile(r'(\d+)/(\d+) EntryNormal "([^"]*)"')
 
 
 def parse_message(line: str) -> Message:
-    """A message from one line, with normal entries only; a snapshot as ``term/index voters=()``."""
+    """Parse a one-line message. Entries must be normal; a snapshot is ``term/index voters=()``."""
     found = _MESSAGE.fullmatch(line)
     assert found is not None, line
     numbers = {
@@ -119,7 +119,7 @@ def parse_message(line: str) -> Message:
 
 
 def snapshot_text(snapshot: Snapshot) -> str:
-    """The place of a snapshot and its configuration."""
+    """Format a snapshot's index, term and configuration."""
     meta = snapshot.meta
     state = meta.conf_state
     return (
@@ -134,7 +134,7 @@ def _list(nodes: Iterable[int]) -> str:
 
 
 def ready_text(ready: Ready) -> str:
-    """Everything that a Ready asks for."""
+    """Format all parts of a Ready."""
     lines = [f"Ready MustSync={str(ready.must_sync).lower()}:"]
     if ready.soft_state is not None:
         lines.append(f"Lead:{ready.soft_state.leader} State:{ROLES[ready.soft_state.role]}")
@@ -157,7 +157,7 @@ def ready_text(ready: Ready) -> str:
 
 
 def progress_text(progress: ProgressStatus) -> str:
-    """One node as its leader sees it."""
+    """Format a node's progress as its leader reports it."""
     text = f"State{progress.state.capitalize()} match={progress.match} next={progress.next}"
     if progress.learner:
         text += " learner"
@@ -173,14 +173,14 @@ def progress_text(progress: ProgressStatus) -> str:
 
 
 def raw_progress_text(progress: Progress) -> str:
-    """The same, of what the core keeps."""
+    """Format the Raft core's internal progress record."""
     learner = " learner" if progress.learner else ""
     name = progress.state.name.capitalize()
     return f"State{name} match={progress.match} next={progress.next}{learner}"
 
 
 def conf_state_text(state: ConfState) -> str:
-    """``voters=(1 2)&&(1) learners=(3) learners_next=(1) autoleave``."""
+    """Format as ``voters=(1 2)&&(1) learners=(3) learners_next=(1) autoleave``."""
     text = f"voters={_set(state.voters)}"
     if state.voters_outgoing:
         text += f"&&{_set(state.voters_outgoing)}"
