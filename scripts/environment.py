@@ -1,4 +1,4 @@
-"""For Python scripts that need the packages of the project: the Python that has them."""
+"""Restarts a script in the project's virtual environment when it lacks the project's packages."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ VENV = Path(__file__).resolve().parent.parent / ".venv"
 
 
 def start_again(missing: ImportError) -> NoReturn:
-    """Run this script with the Python of .venv, because the one that runs it lacks something.
+    """Re-execute this script with the Python of .venv after a failed import.
 
-    :raises ImportError: the one given, where this is that Python.
+    :raises ImportError: `missing`, if the script already runs in .venv.
     """
     python = VENV / "bin" / "python"
     if Path(sys.prefix) == VENV:

@@ -1,7 +1,7 @@
-"""Moves a VM while its guest counts on its console, and says what somebody saw who looked on.
+"""Live-migrates a VM while its guest prints a counter, and reports the pause seen on the console.
 
-Called by scripts/demo as: demo_move.py VM NODE..., with the nodes that are up. The cluster is that
-of the environment's BLIXARD_* variables.
+scripts/demo calls it as: demo_move.py VM NODE..., with the nodes that are up. The BLIXARD_*
+environment variables select the cluster.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ while [ -e /run/counting ] && [ $n -lt 3000 ]; do
 done) >/dev/console 2>&1 </dev/null &
 """
 BEFORE, AFTER = 20, 20
-"""How many numbers are seen before the move, and after it."""
+"""The number of counter values to observe before and after the migration."""
 AROUND = 2
 SECONDS = 300.0
 
 
 class Seen(NamedTuple):
-    """A number, and when it was on the console."""
+    """A counter value and the time at which it appeared on the console."""
 
     number: int
     at: float
@@ -48,7 +48,7 @@ class Onlooker:
         self._news = asyncio.Event()
 
     async def look(self, client: AsyncClient, vm: str) -> None:
-        """Note each number as it comes."""
+        """Record each counter value as it arrives."""
         rest = b""
         async for data in client.console(vm, follow=True, tail_bytes=1):
             *lines, rest = (rest + data).split(b"\n")
@@ -58,7 +58,7 @@ class Onlooker:
             self._news.set()
 
     async def until(self, count: int) -> None:
-        """Wait for so many numbers."""
+        """Wait until `count` values have been seen."""
         async with asyncio.timeout(SECONDS):
             while len(self.seen) < count:
                 self._news.clear()
@@ -66,7 +66,7 @@ class Onlooker:
 
 
 def told(seen: list[Seen]) -> str:
-    """The longest pause between two numbers, with those around it, and how many are missing."""
+    """Report the longest pause between values, the pauses around it, and the missing count."""
     pauses = [after.at - before.at for before, after in pairwise(seen)]
     longest = max(range(len(pauses)), key=pauses.__getitem__)
     lines = [
@@ -84,7 +84,7 @@ def told(seen: list[Seen]) -> str:
 
 
 async def run(client: AsyncClient, vm: str, nodes: list[str]) -> str:
-    """What there is to say."""
+    """Migrate the VM while watching its console, and return the report."""
     await client.wait_vm(vm, [WaitCondition.AGENT])
     source = (await client.vm(vm)).node
     onlooker = Onlooker()
@@ -105,7 +105,7 @@ async def run(client: AsyncClient, vm: str, nodes: list[str]) -> str:
 
 
 async def main() -> None:
-    """Do it, or say why not."""
+    """Run the demo and print the report, or exit with the error."""
     vm, *nodes = sys.argv[1:]
     async with AsyncClient.from_environment() as client:
         try:

@@ -1,8 +1,8 @@
-"""Runs a playbook that reboots the cluster's hosts, and says meanwhile where their VMs go.
+"""Runs a playbook that reboots the cluster's hosts, and reports VM migrations as they finish.
 
-Called by scripts/demo as: demo_rolling.py NODE... -- COMMAND..., with the nodes that are to have a
-VM each. What the command prints goes to standard error. The cluster is that of the environment's
-BLIXARD_* variables.
+scripts/demo calls it as: demo_rolling.py NODE... -- COMMAND..., with the nodes that get one VM
+each. The command's output goes to standard error. The BLIXARD_* environment variables select the
+cluster.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 
 IMAGE, MEMORY_MIB = "tiny-debian:1", 128
 LOOK_SECONDS = 0.5
-"""How often to look for new operations: nobody announces them."""
+"""Polling interval. The API does not announce new operations."""
 
 
 async def make_vms(client: AsyncClient, nodes: Sequence[str]) -> None:
-    """Have a VM on each node, which is its home."""
+    """Run one VM on each node, with that node as its home."""
     names = [f"web{number}" for number in range(1, len(nodes) + 1)]
     for name, node in zip(names, nodes, strict=True):
         spec = VmSpec(name=name, image=IMAGE, memory_mib=MEMORY_MIB)
@@ -35,29 +35,33 @@ async def make_vms(client: AsyncClient, nodes: Sequence[str]) -> None:
             await client.wait_operation(begun.id)
 
 
-def told(one: Operation) -> str:
-    """The move of a VM that is over, in words."""
-    if one.state is not OperationState.COMPLETED:
-        return f"     {one.name} stays on {one.source}: {one.message}"
-    still = one.progress.downtime_ms / 1000
-    return f"     {one.name}: {one.source} -> {one.target}, stood still for {still:.2f} s"
+def told(op: Operation) -> str:
+    """Describe a finished migration."""
+    if op.state is not OperationState.COMPLETED:
+        return f"     {op.name} stays on {op.source}: {op.message}"
+    still = op.progress.downtime_ms / 1000
+    return f"     {op.name}: {op.source} -> {op.target}, stood still for {still:.2f} s"
 
 
 async def tell_of_moves(client: AsyncClient) -> None:
-    """Print a line for each move that ends from now on."""
-    known = {one.id for one in await client.operations()}
+    """Print a line for each migration that ends from now on."""
+    known = {operation.id for operation in await client.operations()}
     while True:
-        with suppress(BlixardError):  # whoever was asked reboots
-            for one in reversed(await client.operations()):
-                ended = one.state in {OperationState.COMPLETED, OperationState.FAILED}
-                if one.kind is OperationKind.MIGRATE_VM and ended and one.id not in known:
-                    known.add(one.id)
-                    print(told(one), flush=True)
+        with suppress(BlixardError):  # the queried node may be rebooting
+            for operation in reversed(await client.operations()):
+                ended = operation.state in {OperationState.COMPLETED, OperationState.FAILED}
+                if (
+                    operation.kind is OperationKind.MIGRATE_VM
+                    and ended
+                    and operation.id not in known
+                ):
+                    known.add(operation.id)
+                    print(told(operation), flush=True)
         await asyncio.sleep(LOOK_SECONDS)
 
 
 async def main() -> int:
-    """The command's status."""
+    """Run the demo and return the command's exit status."""
     at = sys.argv.index("--")
     nodes, command = sys.argv[1:at], sys.argv[at + 1 :]
     async with AsyncClient.from_environment() as client, asyncio.TaskGroup() as tasks:
@@ -65,7 +69,7 @@ async def main() -> int:
         telling = tasks.create_task(tell_of_moves(client))
         run = await asyncio.create_subprocess_exec(*command, stdout=sys.stderr)
         status = await run.wait()
-        await asyncio.sleep(2 * LOOK_SECONDS)  # for the last move
+        await asyncio.sleep(2 * LOOK_SECONDS)  # report the last migration
         telling.cancel()
     return status
 

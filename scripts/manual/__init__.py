@@ -1,1 +1,1 @@
-"""The manual pages, made from the command tree, the daemon's options and the table of settings."""
+"""Generates man pages and reference tables from the command tree, daemon options and settings."""

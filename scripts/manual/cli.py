@@ -1,4 +1,4 @@
-"""blixard(1), from the command tree."""
+"""Generates blixard(1) from the command tree."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _NO_BRACES = str.maketrans("", "", "{}")
 
 
 def page() -> str:
-    """The page, in roff."""
+    """Return the page as roff."""
     root = build()
     context = root.make_context("blixard", [], resilient_parsing=True)
     out = Page("blixard", 1, "work with a Blixard cluster: VMs, images, tokens")

@@ -1,4 +1,4 @@
-"""blixardd(8), from the daemon's options."""
+"""Generates blixardd(8) from the daemon's options."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FILES = {
 
 
 def page() -> str:
-    """The page, in roff."""
+    """Return the page as roff."""
     options = parser()
     out = Page("blixardd", 8, "run one node of a Blixard cluster")
     out.section("SYNOPSIS")

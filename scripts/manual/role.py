@@ -1,4 +1,4 @@
-"""The variables of a role of the collection, as a table in a page of the manual."""
+"""Generates the manual's table of the variables of an Ansible role."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _MARKUP = re.compile(r"\b[CVOM]\(([^)]*)\)")
 
 
 def with_variables(page: Path, role: Path) -> str:
-    """The page with a new table between the two marks."""
+    """Return the page with a regenerated table between BEGIN and END."""
     before, _, rest = page.read_text().partition(BEGIN)
     after = rest.partition(END)[2]
     return f"{before}{BEGIN}{_table(role)}{END}{after}"
@@ -25,8 +25,10 @@ def _table(role: Path) -> str:
     options: dict[str, dict[str, Any]] = specs["argument_specs"]["main"]["options"]
     rows = ["| variable | default | |", "|---|---|---|"]
     for name, option in options.items():
-        said = option["description"]
-        text = _MARKUP.sub(r"`\1`", said if isinstance(said, str) else " ".join(said))
+        description = option["description"]
+        text = _MARKUP.sub(
+            r"`\1`", description if isinstance(description, str) else " ".join(description)
+        )
         rows.append(f"| `{name}` | {_default(option)} | {text} |")
     return "\n".join(rows) + "\n"
 

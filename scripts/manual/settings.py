@@ -1,4 +1,4 @@
-"""blixard.toml(5), from the table of settings."""
+"""Generates blixard.toml(5) from the table of settings."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from manual.roff import Page
 
 
 def page() -> str:
-    """The page, in roff."""
+    """Return the page as roff."""
     out = Page("blixard.toml", 5, "settings of blixardd")
     out.section("DESCRIPTION")
     out.paragraph(

@@ -1,4 +1,4 @@
-"""Tables in pages of the manual that follow the code: the client's methods, and the metrics."""
+"""Generates the manual's tables of client methods and metrics."""
 
 from __future__ import annotations
 
@@ -15,39 +15,43 @@ _SUFFIXES = {"counter": "_total", "info": "_info"}
 
 
 def with_table(page: Path, rows: list[str]) -> bytes:
-    """The page with these rows between the two marks."""
+    """Return the page with `rows` between BEGIN and END."""
     before, _, rest = page.read_text().partition(BEGIN)
     table = "".join(f"{row}\n" for row in rows)
     return f"{before}{BEGIN}{table}{END}{rest.partition(END)[2]}".encode()
 
 
 def methods() -> list[str]:
-    """Each public method with what it has to be given, and the first sentence on it."""
+    """Return a row for each public method, with its required arguments and first doc sentence."""
     rows = ["| method | |", "|---|---|"]
     for cls in (*AsyncClient.__mro__[1:], AsyncClient):
         for name in vars(cls):
             if not name.startswith("_") and callable(function := getattr(AsyncClient, name)):
                 first = (inspect.getdoc(function) or "").partition("\n\n")[0]
-                said = _SENTENCE_END.split(" ".join(first.split()))[0].replace("``", "`")
-                rows.append(f"| `{name}({_arguments(function)})` | {said} |")
+                summary = _SENTENCE_END.split(" ".join(first.split()))[0].replace("``", "`")
+                rows.append(f"| `{name}({_arguments(function)})` | {summary} |")
     return rows
 
 
 def _arguments(function: object) -> str:
     assert callable(function)
-    given = [one for one in inspect.signature(function).parameters.values() if one.name != "self"]
+    given = [
+        parameter
+        for parameter in inspect.signature(function).parameters.values()
+        if parameter.name != "self"
+    ]
     needed = [
-        f"{one.name}=" if one.kind is one.KEYWORD_ONLY else one.name
-        for one in given
-        if one.default is one.empty and one.kind is not one.VAR_KEYWORD
+        f"{parameter.name}=" if parameter.kind is parameter.KEYWORD_ONLY else parameter.name
+        for parameter in given
+        if parameter.default is parameter.empty and parameter.kind is not parameter.VAR_KEYWORD
     ]
     return ", ".join(needed + ["..."] * (len(needed) < len(given)))
 
 
 def metrics() -> list[str]:
-    """Each metric but those of the process, which are the usual ones."""
+    """Return a row for each metric, except the standard process metrics."""
     registry = Metrics(version="", node="").registry
-    # Only who made a metric knows its labels before it has a value.
+    # Until a metric has a sample, only its collector knows the label names.
     labels = {
         name: getattr(collector, "_labelnames", ())
         for name, collector in registry._names_to_collectors.items()

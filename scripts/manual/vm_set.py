@@ -1,4 +1,4 @@
-"""The documentation of the suboptions of blixard_vms, generated from that of blixard_vm."""
+"""Generates the documentation of the suboptions of blixard_vms from that of blixard_vm."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ _OPTIONS = VMS["argument_spec"]["vms"]["options"]
 
 
 def fragment(module: Path) -> str:
-    """The source of the documentation fragment; `module` is the source file of blixard_vm."""
+    """Return the source of the documentation fragment.
+
+    `module` is the source file of blixard_vm.
+    """
     text = module.read_text().partition('DOCUMENTATION = r"""')[2].partition('"""')[0]
     documented = yaml.safe_load(text)["options"]
     per_vm = {name: _suboption(option) for name, option in documented.items() if name in _OPTIONS}
@@ -53,7 +56,10 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _suboption(option: dict[str, Any]) -> dict[str, Any]:
-    """A per-VM option has no default of its own, because that would override `defaults`."""
+    """Adapt an option for per-VM use.
+
+    Its default is dropped, because it would override `defaults`.
+    """
     result = _adapted(option)
     if "default" in result:
         value = str(result.pop("default")).lower()
@@ -74,7 +80,7 @@ def _adapted(option: dict[str, Any]) -> dict[str, Any]:
 
 
 def _with_references(text: str) -> str:
-    """References to options and return values, as they are named from within blixard_vms."""
+    """Rewrite references to options and return values so that they resolve within blixard_vms."""
 
     def adapted(match: re.Match[str]) -> str:
         kind, name = match.groups()
