@@ -1,1 +1,1 @@
-"""Benchmarks beside peers: ``python -m bench --list``."""
+"""Benchmarks that compare Blixard with other tools: ``python -m bench --list``."""

@@ -1,11 +1,11 @@
-"""The benchmarks' command.
+"""Runs the benchmarks from the command line.
 
     python -m bench --list
     python -m bench NAME [--quick] [--json] [--case CASE]...
 
 Progress goes to standard error. With ``--json`` the last line of standard output is one JSON
-object. Exit codes: 0 it could measure, whatever holds; 1 it could not; 2 wrong usage;
-130 interrupted, after everything made for it was removed.
+object. Exit codes: 0 measured, whether or not the targets were met; 1 could not measure; 2 usage
+error; 130 interrupted, after cleaning up.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ BENCHMARKS: Mapping[str, str] = {
     "tunnel": "bench.tunnel",
     "vm_lifecycle": "bench.vm_lifecycle",
 }
-"""Each benchmark's module, which has `run` and says in its first line what it measures."""
+"""The module of each benchmark. It defines `run`, and --list prints its first docstring line."""
 
 
 class Benchmark(Protocol):
@@ -62,11 +62,14 @@ class Benchmark(Protocol):
     __doc__: str | None
 
     def run(self, *, quick: bool, progress: Progress) -> Report:
-        """Measure. :raises CannotMeasure: where this host lacks what it needs."""
+        """Run the benchmark.
+
+        :raises CannotMeasure: if this host lacks a prerequisite.
+        """
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return its exit code."""
     parser = _parser()
     options = parser.parse_args(arguments)
     if options.list:
@@ -92,23 +95,25 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def load(name: str) -> Benchmark:
-    """A benchmark's module, imported when it is wanted: each has its own needs."""
+    """Import a benchmark's module. The import is lazy because each has its own dependencies."""
     module: Benchmark = import_module(BENCHMARKS[name])
     return module
 
 
 def text(report: Report) -> str:
-    """A report for people."""
-    said = report.as_dict()
+    """Format a report as human-readable text."""
+    fields = report.as_dict()
     lines = [f"{report.name}, {report.runs} runs"]
     for title in ("versions", "results"):
-        table = said[title]
+        table = fields[title]
         assert isinstance(table, dict)
         lines += [f"{title}:", *(f"  {key}: {value}" for key, value in table.items())]
     lines.append("targets:")
-    for one in report.targets:
-        verdict = "holds" if one.holds else "DOES NOT HOLD"
-        lines.append(f"  {one.what}: {one.value:.4g} {one.op} {one.target:.4g} {verdict}")
+    for target in report.targets:
+        verdict = "holds" if target.holds else "DOES NOT HOLD"
+        lines.append(
+            f"  {target.what}: {target.value:.4g} {target.op} {target.target:.4g} {verdict}"
+        )
     return "\n".join(lines)
 
 
@@ -134,7 +139,8 @@ def _say(line: str) -> None:
 
 
 if __name__ == "__main__":
-    # Whoever ends it, and also where a shell's background job ignores Ctrl-C: clean up first.
+    # Raise KeyboardInterrupt on both signals so that cleanup runs, even in a background job where
+    # the shell ignores SIGINT.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     sys.exit(main())

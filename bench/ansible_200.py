@@ -1,11 +1,13 @@
-"""Ansible: 200 VMs on three nodes, in bulk and in a loop; beside community.libvirt.virt.
+"""Ansible: 200 VMs on three nodes, in bulk and in a loop, compared with community.libvirt.virt.
 
-- bulk: one task of blixard_vms; loop: blixard_vm for each. Three daemons with the fake backend;
-- libvirt: a loop that defines as many domains on qemu:///system.
+- bulk: one blixard_vms task. loop: blixard_vm for each VM. Both use three daemons with the fake
+  backend.
+- libvirt: a loop that defines the same number of domains on qemu:///system.
 
-No VM is started. Each play runs twice: first, and unchanged. The targets compare the processor
-time of ansible-playbook and all it started, less that of an empty play. The daemons' time is
-reported apart and libvirtd's is not counted: a fake hypervisor cannot be compared with a real one.
+No VM is started. Each play runs twice: once to create, and once with no changes. The targets
+compare the CPU time of ansible-playbook and its children, minus that of an empty play. The daemons'
+time is reported separately and libvirtd's is not counted, because a fake hypervisor cannot be
+compared with a real hypervisor.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ SPEC = {"image": "disk:1", "vcpus": 1, "memory": MEMORY_MIB, "state": "stopped",
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, count = (1, 20) if quick else (3, 200)
     collections, peer_version = community_libvirt.fetch()
     try:
@@ -75,7 +77,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 class _Race:
-    """The three sides take turns, each beginning without VMs."""
+    """Runs the three variants in turn, each starting with no VMs."""
 
     def __init__(self, root: Path, collections: Path, count: int, progress: Progress) -> None:
         self.ms_a_vm: dict[str, list[float]] = defaultdict(list)
@@ -89,7 +91,7 @@ class _Race:
         self._play = partial(play, root, ANSIBLE_COLLECTIONS_PATH=f"{ROOT}:{collections}")
 
     async def run(self, runs: int) -> None:
-        """Measure in a thread: this loop carries what the daemons say to each other."""
+        """Measure in a thread, because this event loop relays the traffic between the daemons."""
         async with self._cluster:
             self._play = partial(self._play, BLIXARD_ENDPOINT=self._cluster.endpoint("n1"))
             await asyncio.to_thread(self._share_image)
@@ -103,14 +105,14 @@ class _Race:
 
     def _round(self, number: int) -> None:
         empty = statistics.median(self._play(None) for _ in range(3))
-        ours: dict[str, dict[str, object]] = {
+        blixard_tasks: dict[str, dict[str, object]] = {
             "bulk": {VMS: {"defaults": SPEC, "vms": [{"name": name} for name in self._names]}},
             "loop": {
                 "blixard.core.blixard_vm": {"name": "{{ item }}", **SPEC},
                 "loop": self._names,
             },
         }
-        for side, task in ours.items():
+        for side, task in blixard_tasks.items():
             self._twice(side, task, empty)
             with Client(self._cluster.endpoint("n1")) as client:
                 self._check(side, {vm.spec.name for vm in client.list_vms()})

@@ -1,9 +1,9 @@
-"""Ansible: processor time of one item in a loop of blixard_vm, less that of an empty play.
+"""Ansible: CPU time per item in a blixard_vm loop, minus that of an empty play.
 
-`ansible-playbook` runs a loop of 100 items against a daemon with the fake backend: VMs that do
-not exist yet (cold), the same again (unchanged), and ansible.builtin.ping as the peer. The
-figures are processor seconds of ansible-playbook and all it started, from wait4(2); the daemon's
-are apart, from /proc. All take turns.
+`ansible-playbook` runs a loop of 100 items against a daemon with the fake backend. Three variants
+alternate: new VMs (cold), the same VMs again (unchanged), and ansible.builtin.ping as the baseline.
+The figures are CPU seconds of ansible-playbook and its children, from wait4(2). The daemon's CPU
+time comes from /proc and is reported separately.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PING = "ansible.builtin.ping"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, items = (3, 20) if quick else (3, 100)
     try:
         with scratch_directory() as root:
@@ -68,7 +68,7 @@ def _targets(who: str, figures: Mapping[str, float], target: float) -> Iterator[
 
 
 def _measure(root: Path, runs: int, items: int, progress: Progress) -> Mapping[str, list[float]]:
-    """Processor seconds of each play, by its name; the daemon's under ``NAME_daemon``."""
+    """Return the CPU seconds of each play by name, and the daemon's under ``NAME_daemon``."""
     spent: dict[str, list[float]] = defaultdict(list)
     daemon = DaemonProcess(root, name="bench")
     try:

@@ -15,7 +15,7 @@ from tests.support.daemon import ROOT
 
 
 def play(root: Path, task: Mapping[str, object] | None, **variables: str) -> float:
-    """Run a play of one task, or of none; its processor seconds, its children's among them."""
+    """Run a play with one task or none. Return its CPU seconds, including child processes."""
     head = {"name": "Measure", "hosts": "all", "gather_facts": False}
     tasks = [] if task is None else [{"name": "Loop", **task}]
     book, log = root / "play.yml", root / "play.log"

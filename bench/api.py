@@ -1,9 +1,10 @@
-"""The API: calls a second and p99 over HTTP and gRPC, and the pipeline's stages.
+"""API: calls per second and p99 latency over HTTP and gRPC, and the cost of each pipeline stage.
 
-The daemon runs with the fake backend and a hundred VMs; one client process calls it over its
-Unix sockets, with 1 and with 64 calls outstanding: GetVmStatus, ApplyVm that changes nothing,
-and ApplyVm that changes a label and so waits for the disk. Beside it, on the same wires and with
-replies of the same size, servers that do nothing (bench.bare_servers). All take turns.
+The daemon runs with the fake backend and 100 VMs. One client process calls it over its Unix
+sockets, with 1 and with 64 calls outstanding. The calls are GetVmStatus, an ApplyVm that changes
+nothing, and an ApplyVm that changes a label and therefore waits for the disk. The baseline is no-op
+servers on the same transports with replies of the same size (bench.bare_servers). All variants
+alternate.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ STAGES = ("policy", "validation", "decide_unchanged", "apply")
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds, calls = (3, 200) if quick else (7, 1000)
     progress("stages")
     timed = stages.measure(batches=rounds * 3, calls=200)
@@ -79,7 +80,7 @@ def _loads(
 async def _measure(
     daemon: DaemonProcess, rounds: int, calls: int, progress: Progress
 ) -> tuple[Mapping[str, Load], Mapping[str, float]]:
-    """The loads by ``WIRE_CALL_OUTSTANDING``, and the daemon's CPU for a call, in ms."""
+    """Return the loads by ``WIRE_CALL_OUTSTANDING``, and the daemon's CPU ms per call."""
     loads: dict[str, list[Load]] = defaultdict(list)
     cpu: dict[str, float] = defaultdict(float)
     async with AsyncExitStack() as stack:
@@ -87,7 +88,7 @@ async def _measure(
         reply = msgspec.json.encode(await work["http_status"](0))
         work |= await _bare(stack, daemon.root, reply)
         for name, call in work.items():
-            await drive(call, calls=VMS, outstanding=1)  # connections are made by the first calls
+            await drive(call, calls=VMS, outstanding=1)  # warm up the connections
             progress(f"warm: {name}")
         for number in range(rounds):
             for outstanding in OUTSTANDING:
@@ -98,12 +99,12 @@ async def _measure(
                     spent = usage(daemon.pid).cpu_seconds - before
                     cpu[key] += spent * 1000 / (rounds * calls)
             progress(f"round {number}")
-    ours = {key: value for key, value in cpu.items() if not key.startswith("bare")}
-    return {key: middle(one) for key, one in loads.items()}, ours
+    daemon_cpu = {key: value for key, value in cpu.items() if not key.startswith("bare")}
+    return {key: middle(runs) for key, runs in loads.items()}, daemon_cpu
 
 
 async def ready_for_calls(stack: AsyncExitStack, daemon: DaemonProcess) -> dict[str, Calls]:
-    """Give a new daemon its VMs; the calls to make of it, by ``WIRE_CALL``."""
+    """Create the VMs on a new daemon. Return the calls to measure, by ``WIRE_CALL``."""
     http = await stack.enter_async_context(AsyncClient(daemon.endpoint))
     over_grpc = await stack.enter_async_context(AsyncClient(daemon.grpc_endpoint))
     disk = daemon.root / "disk.raw"
@@ -125,7 +126,7 @@ def _ours(wire: str, client: AsyncClient) -> dict[str, Calls]:
         return await client.vm(f"vm-{number % VMS}")
 
     async def unchanged(number: int) -> object:
-        # No labels: those differ after the other call.
+        # Omit the labels, because the `changing` call modifies them.
         spec = VmSpec(name=f"vm-{number % VMS}", image="disk:1")
         reply = await client.apply_vm(spec, state=DesiredState.STOPPED)
         assert not reply.changed

@@ -1,14 +1,14 @@
-"""A backup of 10 GB of which 1% has changed, beside restic and qemu-img convert on the same file.
+"""Incremental backup of a 10 GB disk with 1% changed, compared with restic and qemu-img convert.
 
-The disk is a volume of a running guest, all of it written, and half of it compresses. Before each
-round the guest overwrites 1% with random bytes: 1 MiB at a time, anywhere at a multiple of 4 KiB.
+The disk is a fully written volume of a running guest, and half of its data compresses. Before each
+round the guest overwrites 1% with random bytes, 1 MiB at a time, at random 4 KiB-aligned offsets.
 
-- ours: BackupVm through the daemon, with the freeze and the checkpoint, until it is on the disk;
-- restic: ``restic backup FILE`` into a repository that has the round before;
+- Blixard: BackupVm through the daemon, including the freeze and the checkpoint, until durable.
+- restic: ``restic backup FILE`` into a repository that has the previous round.
 - convert: ``qemu-img convert -O qcow2`` and ``sync``.
 
-Bytes are what the store, the repository and the copy take more than before. Neither peer could
-read the disk of a guest that writes. In the end the last backup is restored and compared.
+Bytes are the growth of the store, the repository or the copy. Neither other tool could read a disk
+consistently while the guest writes. Finally the last backup is restored and compared.
 """
 
 from __future__ import annotations
@@ -36,19 +36,19 @@ MIB = 2**20
 NAME = "bench-backup"
 PEERS = ("restic", "convert")
 ROOM = 3.5
-"""So many times the disk's size is needed."""
+"""The free space required, as a multiple of the disk size."""
 _TEXT = b"a line such as logs and tables have many of, and which packs well\n".ljust(128) * 256
 
 
 class Taken(NamedTuple):
-    """What one backup took."""
+    """The time and space that one backup took."""
 
     seconds: float
     bytes: float
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, mebibytes = (3, 954) if quick else (3, 9537)
     try:
         versions = {"restic": _said("restic", "version"), "qemu-img": _said("qemu-img", "-V")}
@@ -74,9 +74,9 @@ def run(*, quick: bool, progress: Progress) -> Report:
     results: dict[str, object] = {"disk_mib": mebibytes, "restore_seconds": restore_seconds}
     targets = []
     for what in Taken._fields:
-        every = {side: [getattr(one[side], what) for one in rounds] for side in rounds[0]}
+        every = {side: [getattr(taken[side], what) for taken in rounds] for side in rounds[0]}
         median = {side: statistics.median(values) for side, values in every.items()}
-        results |= {f"first_{side}_{what}": getattr(one, what) for side, one in first.items()}
+        results |= {f"first_{side}_{what}": getattr(taken, what) for side, taken in first.items()}
         results |= {f"{side}_{what}": value for side, value in median.items()}
         results |= {f"{side}_{what}_all": values for side, values in every.items()}
         ratio = median["ours"] / min(median[peer] for peer in PEERS)
@@ -112,7 +112,7 @@ class _Race:
         self._restic("init")
 
     def changed(self, number: int) -> dict[str, Taken]:
-        """A round after the guest has changed 1%."""
+        """Make the guest change 1% of the disk, then run a round."""
         draw, pages = random.Random(number), (self._mebibytes - 1) * 256
         places = " ".join(str(draw.randrange(pages)) for _ in range(round(self._mebibytes / 100)))
         write = "dd if=/dev/urandom of=$disk bs=4096 count=256 seek=$at conv=notrunc"
@@ -124,7 +124,7 @@ class _Race:
         return self.round(("ours", *PEERS))
 
     def round(self, sides: tuple[str, ...]) -> dict[str, Taken]:
-        """Each in turn."""
+        """Take one backup with each tool in `sides`."""
         copy = self._root / "copy"
         copy.mkdir()
         convert = 'qemu-img convert -U -f qcow2 -O qcow2 "$0" "$1"; sync "$1"'
@@ -144,7 +144,7 @@ class _Race:
         return taken
 
     def restored(self) -> float:
-        """How long it takes to restore the last backup, which has to be the disk."""
+        """Restore the last backup, check that it equals the disk, and return the seconds taken."""
         shutil.rmtree(self._root / "restic")
         begun = time.perf_counter()
         vm = self._client.restore_vm(NAME, new_name=f"{NAME}-back")

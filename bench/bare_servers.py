@@ -1,7 +1,7 @@
-"""The floor of a call: servers on the wires' own libraries that answer fixed bytes.
+"""Baseline servers that return fixed bytes, built directly on the transports' libraries.
 
-aiohttp and grpc.aio on Unix sockets in a process of their own, as the daemon's are, and clients
-on the same libraries: what a call costs before a line of ours runs.
+aiohttp and grpc.aio serve Unix sockets in a separate process, as in the daemon, and the clients use
+the same libraries. This measures the cost of a call without any Blixard code.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ Calls = Callable[[int], Awaitable[object]]
 
 @contextmanager
 def serving(root: Path, reply: bytes) -> Iterator[tuple[str, str]]:
-    """The paths of the HTTP and the gRPC socket of a bare server that answers `reply`."""
+    """Run a server that returns `reply`, and yield the paths of its HTTP and gRPC sockets."""
     paths = str(root / "bare-http.sock"), str(root / "bare-grpc.sock")
     context = get_context("spawn")
-    ready, said = context.Pipe(duplex=False)
-    process = context.Process(target=_serve, args=(*paths, reply, said), daemon=True)
+    ready, sender = context.Pipe(duplex=False)
+    process = context.Process(target=_serve, args=(*paths, reply, sender), daemon=True)
     process.start()
     try:
         assert ready.recv() == "ready"
@@ -39,7 +39,7 @@ def serving(root: Path, reply: bytes) -> Iterator[tuple[str, str]]:
 
 
 def http_calls(session: aiohttp.ClientSession, body: bytes) -> Calls:
-    """Posts `body` and reads the reply."""
+    """Return a call that posts `body` and reads the reply."""
 
     async def call(_: int) -> object:
         async with session.post(f"http://bare{PATH}", data=body) as response:
@@ -49,7 +49,7 @@ def http_calls(session: aiohttp.ClientSession, body: bytes) -> Calls:
 
 
 def grpc_calls(channel: grpc.aio.Channel, body: bytes) -> Calls:
-    """Sends `body` and reads the reply."""
+    """Return a call that sends `body` and reads the reply."""
     method = channel.unary_unary(PATH)
 
     async def call(_: int) -> object:

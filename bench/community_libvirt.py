@@ -1,4 +1,4 @@
-"""The collection community.libvirt, taken from the `ansible` wheel and kept in .cache."""
+"""Extracts the community.libvirt collection from the `ansible` wheel and caches it in .cache."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _INSIDE = "ansible_collections/community/libvirt/"
 
 
 def fetch() -> tuple[Path, str]:
-    """A collections path that has it, and its version. :raises CannotMeasure: if pip fails."""
+    """Return a collections path that contains the collection, and its version.
+
+    :raises CannotMeasure: if pip fails.
+    """
     path = ROOT / ".cache" / f"community-libvirt-from-{BUNDLE}"
     if not path.exists():
         path.parent.mkdir(exist_ok=True)

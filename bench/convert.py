@@ -1,12 +1,13 @@
-"""Import of a .qcow2.xz and of an OVA through the daemon, beside xz, tar and qemu-img by hand.
+"""Import of a .qcow2.xz and an OVA through the daemon, compared with xz, tar and qemu-img.
 
-- ours: ShareVmImage with its SHA-256: checked, unpacked, converted, hashed, synced, recorded;
-- theirs: ``xz -dk FILE`` or ``tar -xf FILE``, then ``qemu-img convert -O qcow2`` and ``sync -f``.
-  They check no checksum, and hash nothing.
+- Blixard: ShareVmImage with a SHA-256, which verifies, unpacks, converts, hashes, syncs and records
+  the image.
+- Baseline: ``xz -dk FILE`` or ``tar -xf FILE``, then ``qemu-img convert -O qcow2`` and ``sync -f``,
+  with no verification or hashing.
 
-The .qcow2.xz is there twice: in many blocks, as xz writes with threads, and in one, which only one
-thread can unpack. All take turns on the same files. Room is the most that the files beside the
-source took at once, looked at every 10 ms. Processor time counts all programs that were started.
+The .qcow2.xz comes in two forms: with many blocks, as threaded xz writes it, and with a single
+block, which only one thread can unpack. All variants alternate on the same files. "Room" is the
+peak disk usage excluding the source, sampled every 10 ms. CPU time includes all child processes.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ BY_HAND = {
     "xz_block": _UNPACK.format(FILES["xz_block"]),
     "ova": "tar -xf ../disk.ova; qemu-img convert -f vmdk -O qcow2 disk.vmdk out",
 }
-"""``xz -dc`` does what ``-dk`` does, into the directory whose room is measured."""
+"""``xz -dc`` does the same as ``-dk``, but writes to the directory whose usage is measured."""
 
 _MAKE = """umask 022
 qemu-img convert -f raw -O qcow2 disk.raw disk.qcow2
@@ -54,7 +55,7 @@ tar -cf disk.ova -H ustar --remove-files disk.ovf disk.vmdk
 
 
 class Taken(NamedTuple):
-    """What one import took."""
+    """The time, CPU time and peak disk usage of one import."""
 
     seconds: float
     cpu_seconds: float
@@ -62,7 +63,7 @@ class Taken(NamedTuple):
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module. Half of the disk is empty, and the rest packs as a system's files do."""
+    """Run the benchmark. Half of the disk is empty, and the rest compresses like system files."""
     runs, mebibytes = (3, 192) if quick else (5, 2048)
     try:
         versions = {program: _version(program) for program in ("xz", "tar", "qemu-img")}
@@ -81,14 +82,14 @@ def run(*, quick: bool, progress: Progress) -> Report:
     results: dict[str, object] = {"disk_mib": mebibytes, **sizes}
     targets = []
     for case, name in FILES.items():
-        ours, theirs = (_median(taken[case, side]) for side in ("ours", "theirs"))
-        for side, median in (("ours", ours), ("theirs", theirs)):
+        blixard, baseline = (_median(taken[case, side]) for side in ("ours", "theirs"))
+        for side, median in (("ours", blixard), ("theirs", baseline)):
             results |= {f"{case}_{side}_{what}": value for what, value in median._asdict().items()}
-            results[f"{case}_{side}_seconds_all"] = [one.seconds for one in taken[case, side]]
-        results[f"{case}_cpu_ratio"] = ours.cpu_seconds / theirs.cpu_seconds
+            results[f"{case}_{side}_seconds_all"] = [result.seconds for result in taken[case, side]]
+        results[f"{case}_cpu_ratio"] = blixard.cpu_seconds / baseline.cpu_seconds
         for what, ratio, limit in (
-            ("seconds", ours.seconds / theirs.seconds, TIME_RATIO_MAX),
-            ("room", ours.room_mib / theirs.room_mib, ROOM_RATIO_MAX),
+            ("seconds", blixard.seconds / baseline.seconds, TIME_RATIO_MAX),
+            ("room", blixard.room_mib / baseline.room_mib, ROOM_RATIO_MAX),
         ):
             words = f"{name}: {what} of ours over {what} by hand"
             targets.append(Target(what=words, value=ratio, op="<=", target=limit))
@@ -98,7 +99,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 def make_disk(path: Path, mebibytes: int) -> None:
-    """Write a disk of which every other MiB is a hole; xz leaves about a third of the others."""
+    """Write a disk in which every other MiB is a hole. xz shrinks the data to about a third."""
     draw = random.Random(18)
     words = [draw.randbytes(draw.randint(3, 14)) for _ in range(4000)]
     with path.open("wb") as file:
@@ -123,19 +124,19 @@ def _rounds(root: Path, runs: int, progress: Progress) -> dict[tuple[str, str], 
 
             for number in range(runs):
                 for case in FILES:
-                    ours = _taken(partial(share, case), store, partial(_cpu_of, daemon.pid))
+                    blixard = _taken(partial(share, case), store, partial(_cpu_of, daemon.pid))
                     image = client.image(case).sha256
                     _shell(root, f"qemu-img compare -q disk.raw {store}/sha256/{image[:2]}/{image}")
                     client.delete_image(case, "1")
                     by_hand.mkdir()
                     work = partial(_shell, by_hand, f"{BY_HAND[case]}; sync -f out")
-                    theirs = _taken(work, by_hand, _cpu_of_children)
+                    baseline = _taken(work, by_hand, _cpu_of_children)
                     shutil.rmtree(by_hand)
-                    taken.setdefault((case, "ours"), []).append(ours)
-                    taken.setdefault((case, "theirs"), []).append(theirs)
+                    taken.setdefault((case, "ours"), []).append(blixard)
+                    taken.setdefault((case, "theirs"), []).append(baseline)
                     progress(
-                        f"round {number}, {case}: ours {ours.seconds:.2f} s, "
-                        f"theirs {theirs.seconds:.2f} s"
+                        f"round {number}, {case}: ours {blixard.seconds:.2f} s, "
+                        f"theirs {baseline.seconds:.2f} s"
                     )
     finally:
         daemon.close()
@@ -164,7 +165,7 @@ def _taken(work: Callable[[], None], directory: Path, cpu: Callable[[], float]) 
 
 
 def _room(directory: Path) -> int:
-    """What the files below a directory take; one with two names counts once."""
+    """Return the bytes allocated under a directory. Hard links count once."""
     blocks = {}
     for parent, _, names in os.walk(directory):
         for name in names:
@@ -175,7 +176,7 @@ def _room(directory: Path) -> int:
 
 
 def _cpu_of(pid: int) -> float:
-    """Of a process and its children that have ended (proc(5): utime to cstime)."""
+    """Return the CPU seconds of a process and its exited children (proc(5): utime to cstime)."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 

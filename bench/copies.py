@@ -1,4 +1,4 @@
-"""How other programs bring a file from one host to another, here over loopback: rsync and scp."""
+"""Copies a file over loopback with rsync and scp, as baselines for image transfers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.sshd import sshd
 
 
 class Copied(NamedTuple):
-    """One copy, on disk: its time, and the processor time of both sides."""
+    """The duration of one synced copy, and the CPU time of both sides."""
 
     seconds: float
     cpu_seconds: float
@@ -28,7 +28,7 @@ Copy = Callable[[Path, Path], None]
 
 
 def copied(server: AbstractContextManager[Copy], source: Path, target: Path) -> Copied:
-    """Copy a file, with a server that runs for this alone: so its processor time is counted."""
+    """Copy a file. The server runs only for this copy, so that its CPU time is counted."""
     before = _children()
     with server as copy:
         begun = time.perf_counter()
@@ -40,7 +40,7 @@ def copied(server: AbstractContextManager[Copy], source: Path, target: Path) -> 
 
 @contextmanager
 def rsync(home: Path) -> Iterator[Copy]:
-    """`rsync -W` from a daemon, in the clear; the file lies in `home`."""
+    """Yield a function that copies from `home` with `rsync -W` and an unencrypted daemon."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
@@ -67,7 +67,7 @@ def rsync(home: Path) -> Iterator[Copy]:
 
 @contextmanager
 def scp(home: Path) -> Iterator[Copy]:
-    """`scp` from sshd."""
+    """Yield a function that copies with `scp`."""
     with _ssh(home) as (options, login):
 
         def copy(source: Path, target: Path) -> None:
@@ -78,7 +78,7 @@ def scp(home: Path) -> Iterator[Copy]:
 
 @contextmanager
 def rsync_over_ssh(home: Path) -> Iterator[Copy]:
-    """`rsync -W` through sshd."""
+    """Yield a function that copies with `rsync -W` over SSH."""
     with _ssh(home) as (options, login):
 
         def copy(source: Path, target: Path) -> None:
@@ -92,7 +92,7 @@ def rsync_over_ssh(home: Path) -> Iterator[Copy]:
 
 @contextmanager
 def _ssh(home: Path) -> Iterator[tuple[list[str], str]]:
-    """Runs an sshd; the options that ssh and scp need for it, and ``USER@HOST``."""
+    """Run an sshd. Yield the options that ssh and scp need for it, and ``USER@HOST``."""
     keys = home / f"ssh-{time.monotonic_ns()}"
     keys.mkdir()
     with sshd(keys) as server:
@@ -104,10 +104,10 @@ def _ssh(home: Path) -> Iterator[tuple[list[str], str]]:
 
 
 def versions() -> dict[str, str]:
-    """Of both."""
-    said = subprocess.run(["rsync", "--version"], capture_output=True, text=True, check=True)
+    """Return the versions of rsync and OpenSSH."""
+    output = subprocess.run(["rsync", "--version"], capture_output=True, text=True, check=True)
     ssh = subprocess.run(["ssh", "-V"], capture_output=True, text=True, check=True)
-    return {"rsync": said.stdout.split()[2], "openssh": ssh.stderr.split(",")[0]}
+    return {"rsync": output.stdout.split()[2], "openssh": ssh.stderr.split(",")[0]}
 
 
 def _listens(port: int) -> bool:

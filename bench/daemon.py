@@ -1,9 +1,8 @@
-"""The daemon: seconds from start to ready, and what it uses when idle.
+"""Daemon: seconds from start to ready, and resource usage when idle.
 
-A first start has an empty data directory and, where the host has /dev/kvm, probes it with a
-guest; the next start in the same boot of the host knows what the probe found. Restarts that find
-VMs in the state are measured with the fake backend, because its VMs are records and not a
-thousand domains.
+A first start has an empty data directory and, if the host has /dev/kvm, probes it with a guest. The
+next start within the same host boot reuses the probe's result. Restarts with existing VMs use the
+fake backend, to avoid defining a thousand domains.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ PARALLEL = 16
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, vms = (3, 100) if quick else (9, 1000)
     backend, library = _backend()
     progress(f"backend: {backend} ({library})")
@@ -86,7 +85,9 @@ def _at_most(what: str, value: float, target: float) -> Target:
 
 
 def _backend() -> tuple[str, str]:
-    """What to run the daemon with: libvirt where it answers, and its version or why not."""
+    """Return the backend (libvirt if available), and libvirt's version or the reason it is
+    unusable.
+    """
     try:
         import libvirt  # noqa: PLC0415 - may be missing
 
@@ -111,7 +112,7 @@ def _median(runs: int, measure: Callable[[], float]) -> float:
 
 
 def _bare_interpreter() -> float:
-    """The floor: an interpreter that starts and does nothing."""
+    """Time the baseline: an interpreter that starts and does nothing."""
     return _timed(lambda: subprocess.run([sys.executable, "-c", "pass"], check=True))
 
 
@@ -131,7 +132,7 @@ def _two_starts(backend: str) -> tuple[float, float]:
 
 
 def _idle(backend: str) -> tuple[Usage, float]:
-    """The usage after an idle while, and the processor seconds of that while."""
+    """Return the usage after an idle period, and the CPU seconds used in that period."""
     with scratch_directory() as root:
         daemon = _daemon(root, backend)
         try:
@@ -145,7 +146,7 @@ def _idle(backend: str) -> tuple[Usage, float]:
 
 
 def _restarts(runs: int, vms: int, progress: Progress) -> tuple[list[float], Usage]:
-    """The seconds of each restart, and the usage after the last."""
+    """Return the seconds of each restart, and the usage after the last."""
     with scratch_directory() as root:
         daemon = _daemon(root, "fake")
         try:
@@ -158,14 +159,14 @@ def _restarts(runs: int, vms: int, progress: Progress) -> tuple[list[float], Usa
             for _ in range(runs):
                 daemon.stop()
                 seconds.append(_timed(daemon.start))
-            time.sleep(1)  # what the start left to do is not idling
+            time.sleep(1)  # let background startup work finish before measuring
             return seconds, usage(daemon.pid)
         finally:
             daemon.close()
 
 
 async def _fill(endpoint: str, disk: Path, vms: int) -> None:
-    """Make the VMs, some at a time."""
+    """Create the VMs, PARALLEL at a time."""
     names = iter([f"vm-{number}" for number in range(vms)])
     async with AsyncClient(endpoint) as client:
         await client.upload_image(disk, "disk", "1")

@@ -1,7 +1,7 @@
-"""Images of a Debian system before and after its packages were upgraded.
+"""Builds images of a Debian system before and after a package upgrade.
 
-Before: the release's own archive. After: with all that its updates and security archives have. Each
-is made into a new file system, as distributions make theirs, so that files lie elsewhere.
+"Before" uses only the release's main archive. "After" adds the updates and security archives. Each
+image gets a new file system, as distribution images do, so the files are at different offsets.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ FORMATS = {
     "qcow2": ["-O", "qcow2"],
     "compressed": ["-c", "-O", "qcow2"],
 }
-"""What each form's images are made with, beside ``qemu-img convert``; raw ones come as they are."""
+"""The ``qemu-img convert`` options for each format. Raw images need no conversion."""
 
 _SMALL = ["openssl"]
 _LIKE_A_CLOUD_IMAGE = [
@@ -33,10 +33,10 @@ _LIKE_A_CLOUD_IMAGE = [
 
 
 def make(directory: Path, *, small: bool, progress: Progress) -> None:
-    """Make ``before.FORMAT`` and ``after.FORMAT`` in a directory, unless they are there.
+    """Build ``before.FORMAT`` and ``after.FORMAT`` in a directory, unless they exist.
 
-    :param small: the smallest system, without a kernel.
-    :raises CannotMeasure: where a program is missing or fails.
+    :param small: build a minimal system without a kernel.
+    :raises CannotMeasure: if a program is missing or fails.
     """
     if (directory / "done").exists():
         return
@@ -63,7 +63,7 @@ def make(directory: Path, *, small: bool, progress: Progress) -> None:
 
 
 def _run(directory: Path, *command: str | Path) -> None:
-    """Run a program, its output going to a log."""
+    """Run a program and append its output to the log."""
     log = directory / "log"
     with log.open("ab") as output:
         done = subprocess.run(

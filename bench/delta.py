@@ -1,8 +1,8 @@
-"""A new version of a Debian image for who has the old one, beside casync, zsync and rsync.
+"""Delta transfer of a new Debian image version, compared with casync, zsync and rsync.
 
-Debian before and after its packages were upgraded, as raw, qcow2 and compressed qcow2. casync,
-zsync and rsync bring the new one over a wire of 100 Mbit/s, and so do two movers of Blixard. Bytes
-are all that the wire carried, both ways.
+The receiver has the image from before a package upgrade, as raw, qcow2 or compressed qcow2. casync,
+zsync, rsync and two Blixard image movers each transfer the new version over a 100 Mbit/s link.
+Bytes are all traffic on the link, in both directions.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ PEERS = ("casync", "zsync", "rsync")
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module. The images are kept in `KEPT` for the next time."""
+    """Run the benchmark. The images are cached in `KEPT`."""
     for program in (*PEERS, "unshare", "tc"):
         if shutil.which(program) is None:
             raise CannotMeasure(f"{program} is not installed: apt-get install {' '.join(PEERS)}")
-    # The movers run in a directory of their own.
+    # The path must be absolute, because the movers have their own working directory.
     directory = KEPT.absolute() / ("small-debian" if quick else "debian")
     debian_versions.make(directory, small=quick, progress=progress)
     results: dict[str, dict[str, dict[str, float]]] = {}

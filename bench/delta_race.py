@@ -1,9 +1,9 @@
-"""One new version of an image, brought by each program to somebody who has the old one.
+"""Transfers a new image version with each program, to a receiver that has the old version.
 
     python -m bench.delta_race DIRECTORY FORMAT [PROGRAM...]
 
-Runs in a network namespace of its own, where the loopback is a wire of 100 Mbit/s and its counter
-tells all that went over it, both ways, headers too. The last line is a JSON object.
+Must run in its own network namespace. The loopback device is limited to 100 Mbit/s, and its counter
+measures the traffic in both directions, including headers. The last output line is a JSON object.
 """
 
 from __future__ import annotations
@@ -28,19 +28,22 @@ from tests.support.movers import Host
 
 WIRE = "100mbit"
 MOST_SECONDS = 300.0
-"""How long a program may take: more than any needs that comes to an end."""
+"""Timeout per program, longer than any run that terminates."""
 
 
 class OnTheWire(Host):
-    """A node that reaches others over the wire alone: what it carries is what is counted."""
+    """A node that reaches peers only over loopback TCP, so that all its traffic is counted."""
 
     async def carry(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """There is no other way. :raises BlixardError: always."""
+        """Refuse the fallback transport.
+
+        :raises BlixardError: always.
+        """
         raise BlixardError(Code.UNAVAILABLE, f"{peer} is reached over the wire alone")
 
 
 class Race:
-    """The two versions in one format, and a place for what each program makes of them."""
+    """The two image versions in one format, and a scratch directory for the programs."""
 
     def __init__(self, directory: Path, form: str, scratch: Path) -> None:
         self.before = directory / f"before.{form}"
@@ -49,7 +52,7 @@ class Race:
         self.scratch = scratch
 
     def casync(self) -> dict[str, float]:
-        """From a chunk store on a web server, the old version being the seed."""
+        """Fetch from a chunk store on a web server, with the old version as the seed."""
         shared, out = self._new("casync"), self.scratch / "casync.out"
         _run("casync", "make", f"--store={shared}/default.castr", shared / "new.caibx", self.after)
         with serving(shared) as address:
@@ -62,7 +65,7 @@ class Race:
         return self._checked(out, taken, shared)
 
     def zsync(self) -> dict[str, float]:
-        """From a web server, compressed there unless it is already."""
+        """Fetch from a web server. The file is compressed there unless it is already compressed."""
         shared, out = self._new("zsync"), self.scratch / "zsync.out"
         (shared / "new").symlink_to(self.after.absolute())
         options = [] if self.is_compressed else ["-z"]
@@ -77,7 +80,7 @@ class Race:
         return self._checked(out, taken, shared)
 
     def rsync(self) -> dict[str, float]:
-        """From its daemon, with small blocks: they find more than those it chooses."""
+        """Fetch from an rsync daemon. Small blocks find more matches than the default size."""
         out = self.scratch / "rsync.out"
         _run("cp", "--sparse=always", self.before, out)
         with socket.create_server(("127.0.0.1", 0)) as free:
@@ -103,7 +106,7 @@ class Race:
         return self._checked(out, taken)
 
     def blixard(self) -> dict[str, float]:
-        """From one node's mover to another's, whose store has the old version."""
+        """Transfer between two image movers. The receiver's store has the old version."""
         return asyncio.run(self._between_movers())
 
     async def _between_movers(self) -> dict[str, float]:
@@ -155,7 +158,7 @@ class Race:
 
 
 def _sent() -> int:
-    """What went over the loopback so far, in bytes. /sys would tell of another namespace's."""
+    """Return the bytes sent over loopback so far. /sys would show another namespace's counter."""
     lines = Path("/proc/self/net/dev").read_text().splitlines()
     (loopback,) = (line for line in lines if line.split(":")[0].strip() == "lo")
     return int(loopback.split(":")[1].split()[8])
@@ -168,7 +171,11 @@ def _taken(work: Callable[[], None]) -> dict[str, float]:
 
 
 def _run(*command: str | Path, cwd: Path | None = None) -> None:
-    """:raises subprocess.TimeoutExpired: zsync finds no end where a large image is mostly zeros."""
+    """Run a command.
+
+    :raises subprocess.TimeoutExpired: after MOST_SECONDS. zsync never finishes on a large image
+        that is mostly zeros.
+    """
     subprocess.run(
         list(map(str, command)), check=True, cwd=cwd, stdout=sys.stderr, timeout=MOST_SECONDS
     )
@@ -185,7 +192,7 @@ def _wait_for(port: int) -> None:
 
 
 def main(directory: str, form: str, *programs: str) -> None:
-    """Run these programs, or all, one after the other."""
+    """Run the named programs, or all programs, in sequence."""
     _run("ip", "link", "set", "lo", "up")
     _run(*f"tc qdisc add dev lo root tbf rate {WIRE} burst 256k latency 100ms".split())
     with tempfile.TemporaryDirectory(dir=directory, prefix="race-") as scratch:

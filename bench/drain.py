@@ -1,13 +1,13 @@
-"""A host with ten guests is emptied; beside a shell loop of virsh migrate with the same flags.
+"""Drain of a host with ten guests, compared with a virsh migrate loop with the same flags.
 
-- ours: DrainNode, from the call until the operation is completed. It chooses where each VM goes,
-  makes its files there, and removes the old ones;
-- theirs: for each guest ``virsh migrate --live --p2p --copy-storage-inc --suspend`` over qemu+tcp,
-  unencrypted, then ``virsh resume`` at the target. Disks and seeds are made ready there beforehand,
-  and that time is not counted.
+- Blixard: DrainNode, from the call until the operation completes. This includes choosing targets,
+  creating the files there, and removing the old files.
+- virsh: for each guest, ``virsh migrate --live --p2p --copy-storage-inc --suspend`` over
+  unencrypted qemu+tcp, then ``virsh resume`` on the target. Disks and seeds are prepared on the
+  target beforehand, and that time is not counted.
 
-Both sides take turns with guests that are alike. A guest writes a dot to its console each 5 ms: it
-stands still from the last one at the source to the first one at the target.
+Both sides alternate with identical guests. A guest writes a dot to its console every 5 ms. Its
+downtime is the gap between the last dot on the source and the first dot on the target.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ BYTES_RATIO_MAX = 1.02
 
 @dataclass(frozen=True, kw_only=True)
 class Emptied:
-    """What it took to empty a host. `still_seconds`: of the guest that stood still the longest."""
+    """The cost of one drain. `still_seconds` is the longest downtime of any guest."""
 
     seconds: float
     still_seconds: float
@@ -43,7 +43,7 @@ class Emptied:
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds = 2 if quick else 6
     sides: dict[str, list[Emptied]] = {"ours": [], "virsh": []}
     try:
@@ -55,17 +55,17 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 "ours": lambda source, target: _drain(hosts, vms, source, target),
                 "virsh": lambda source, target: _loop(twins, source, target),
             }
-            # The first round brings the image to the second host.
+            # The first round is not counted, because it transfers the image to the second host.
             for number in range(1 + rounds):
                 source, target = (hosts.hosts[name] for name in _there_and_back(number))
                 for side, empty in ways.items():
-                    one = empty(source, target)
-                    sides[side] += [one] if number else []
+                    drain = empty(source, target)
+                    sides[side] += [drain] if number else []
                     progress(
-                        f"round {number}, {side}: {one.seconds:.2f} s, a guest stood still "
-                        f"{one.still_seconds * 1000:.0f} ms, {one.sent_bytes / MB:.1f} MB"
+                        f"round {number}, {side}: {drain.seconds:.2f} s, a guest stood still "
+                        f"{drain.still_seconds * 1000:.0f} ms, {drain.sent_bytes / MB:.1f} MB"
                     )
-    except (AssertionError, OSError, BlixardError) as error:  # the lab's own failures are the first
+    except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
         raise CannotMeasure(str(error)) from error
     return _report(rounds, versions, sides)
 
@@ -75,7 +75,7 @@ def _there_and_back(number: int) -> tuple[str, ...]:
 
 
 def _guests(hosts: Hosts, made: ExitStack) -> tuple[list[Ours], list[Virsh]]:
-    """All of them on the first host."""
+    """Start all guests on the first host."""
     vms, twins = list[Ours](), list[Virsh]()
     for number in range(GUESTS):
         vms.append(Ours(hosts, f"bench-{number}", MEMORY_MIB, NAMES[0]))
@@ -104,11 +104,11 @@ def _drain(hosts: Hosts, vms: list[Ours], source: Host, target: Host) -> Emptied
 def _loop(twins: list[Virsh], source: Host, target: Host) -> Emptied:
     for twin in twins:
         twin.make_ready(target)
-    there = f"qemu+tcp://{target.name}/system"
+    uri = f"qemu+tcp://{target.name}/system"
     flags = " ".join((*FLAGS, INCREMENTAL))
     loop = (
         f"for name in {' '.join(twin.name for twin in twins)}; do "
-        f"virsh migrate {flags} $name {there} && virsh -c {there} resume $name || exit; done"
+        f"virsh migrate {flags} $name {uri} && virsh -c {uri} resume $name || exit; done"
     )
     before = sent_bytes(source)
     with watching(source, target, [twin.directory for twin in twins]) as still:
@@ -125,20 +125,20 @@ def _report(rounds: int, versions: dict[str, str], sides: dict[str, list[Emptied
     results: dict[str, object] = {"guests": GUESTS, "memory_mib": MEMORY_MIB}
     for side, found in sides.items():
         results |= {
-            f"{side}_seconds_median": statistics.median(one.seconds for one in found),
-            f"{side}_seconds_all": [one.seconds for one in found],
+            f"{side}_seconds_median": statistics.median(drain.seconds for drain in found),
+            f"{side}_seconds_all": [drain.seconds for drain in found],
             f"{side}_longest_still_ms_median": statistics.median(
-                one.still_seconds * 1000 for one in found
+                drain.still_seconds * 1000 for drain in found
             ),
-            f"{side}_longest_still_ms_all": [round(one.still_seconds * 1000) for one in found],
-            f"{side}_sent_mb_median": statistics.median(one.sent_bytes for one in found) / MB,
+            f"{side}_longest_still_ms_all": [round(drain.still_seconds * 1000) for drain in found],
+            f"{side}_sent_mb_median": statistics.median(drain.sent_bytes for drain in found) / MB,
         }
 
     def ratio(figure: str) -> float:
-        ours, theirs = (results[f"{side}_{figure}_median"] for side in ("ours", "virsh"))
-        assert isinstance(ours, float)
-        assert isinstance(theirs, float)
-        return ours / theirs
+        blixard, baseline = (results[f"{side}_{figure}_median"] for side in ("ours", "virsh"))
+        assert isinstance(blixard, float)
+        assert isinstance(baseline, float)
+        return blixard / baseline
 
     wanted = {
         "seconds over virsh's": ("seconds", SECONDS_RATIO_MAX),

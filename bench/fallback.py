@@ -1,9 +1,9 @@
-"""Fallback: what a call costs more when its preferred transport is down, the first and the tenth.
+"""Fallback: latency added to the first and tenth call after the preferred transport fails.
 
-One member calls another one as daemons do, over QUIC and gRPC with certificates. The preferred
-transport's listener ends and says so, or the network loses every datagram from one moment to the
-next, while the member is in use or when it was idle. Figures are over the median of calls on the
-transport that takes over. Each run has members of its own.
+One member calls another as daemons do, over QUIC and gRPC with certificates. Either the preferred
+transport's listener closes cleanly, or the network suddenly drops all datagrams, while the
+connection is busy or idle. Figures are relative to the median call on the fallback transport. Each
+run uses new members.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ LIST = Call(
 
 @dataclass
 class Pair:
-    """Two members; `peers` has the second one carry out calls."""
+    """Two members. `peers` forwards calls from the first to the second."""
 
     peers: StrategicPeers
     relay: UdpRelay
@@ -93,8 +93,8 @@ CASES: dict[str, tuple[TransportKind, Break]] = {
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
-    rounds = 3 if quick else 15  # a tenth call is one call: what else the machine does shows in it
+    """Run the benchmark."""
+    rounds = 3 if quick else 15  # a single call is noisy, so use many rounds
     results: dict[str, object] = {}
     targets = []
     for name, (preferred, breaks) in CASES.items():
@@ -122,7 +122,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 async def _measure(preferred: TransportKind, breaks: Break) -> tuple[float, float]:
-    """Milliseconds that the first and the tenth call take more."""
+    """Return the milliseconds added to the first and to the tenth call."""
     other = IROH if preferred is GRPC else GRPC
     async with _pair(other) as pair:
         usual = statistics.median([await _timed(pair) for _ in range(WARM)])
@@ -149,8 +149,8 @@ async def _pair(preferred: TransportKind) -> AsyncIterator[Pair]:
     )
     engine = QuicEngine(authority().issue(me))
     port = await engine.listen(HOST, 0, alpns=tuple(ALPNS.values()), accept=server.accept)
-    async with net.node(1) as here, net.node(2) as there, UdpRelay(port) as relay:
-        there.wire.serve(dispatcher)
+    async with net.node(1) as here, net.node(2) as remote, UdpRelay(port) as relay:
+        remote.wire.serve(dispatcher)
         quic = QuicMembers(
             member(1),
             authority().issue(member(1)),
@@ -168,7 +168,7 @@ async def _pair(preferred: TransportKind) -> AsyncIterator[Pair]:
             metrics=Metrics(version="1", node="n1").transports,
         )
         try:
-            yield Pair(peers, relay, engine.close, lambda: there.wire.close(0.0))
+            yield Pair(peers, relay, engine.close, lambda: remote.wire.close(0.0))
         finally:
             await peers.close()
             await quic.close()

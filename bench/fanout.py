@@ -1,12 +1,13 @@
-"""One image from one host to several at once, each on a line of 100 Mbit/s each way; beside others.
+"""Image fan-out from one host to several over 100 Mbit/s links, compared with BitTorrent and HTTP.
 
-- ours: movers, as daemons start them, over mutual TLS; each chunk and the whole file is verified
-  and synced to the disk;
-- theirs: libtorrent and aria2 (BitTorrent), and one HTTP server for all, none of them encrypted or
-  synced.
+- Blixard: image movers, started as daemons start them, over mutual TLS. Each chunk and the complete
+  file are verified and synced to disk.
+- Baselines: libtorrent and aria2 (BitTorrent), and a single HTTP server. None of them encrypts or
+  syncs.
 
-Figures are the slowest receiver's time ÷ (size ÷ bandwidth). The HTTP server gives a smaller file,
-since there the time grows with the receivers and nothing else.
+Each link has that bandwidth in both directions. Figures are the slowest receiver's time ÷ (size ÷
+bandwidth). The HTTP server sends a smaller file, because its time simply grows with the number of
+receivers.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ OTHERS: dict[str, Side] = {
 
 
 class Case(NamedTuple):
-    """What happens, and what is to hold.
+    """A scenario and its target ratio.
 
-    :param late: each receiver begins so many parts of the ideal time after the one before.
-    :param slow: whether one more receiver has a line of `SLOW_MBITS`; its own time does not count.
-    :param sick: what befalls one more receiver after a quarter of the ideal time: its mover is
-        ``frozen`` or ``killed``, or its cable is ``cut``. Only ours is measured then.
+    :param late: the delay between the receivers' starts, as a fraction of the ideal time.
+    :param slow: whether an extra receiver has a `SLOW_MBITS` link. Its own time is not counted.
+    :param sick: the fault of an extra receiver after a quarter of the ideal time: its mover is
+        ``frozen`` or ``killed``, or its link is ``cut``. Only Blixard is measured in that case.
     """
 
     receivers: int
@@ -66,7 +67,7 @@ CASES = {
 
 
 def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES)) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     size = (QUICK_MB if quick else SIZE_MB) * MB
     results: dict[str, object] = {"size_mb": size // MB, "mbit_per_second": MBITS}
     targets = []
@@ -86,19 +87,19 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
         for other, side in OTHERS.items():
             try:
                 less = size // (4 * case.receivers) if other == "http" else size
-                theirs, copies = _measure(side, case, less)
+                baseline, copies = _measure(side, case, less)
             except CannotMeasure as error:
                 results[f"{name}_{other}"] = f"missing: {error}"
                 continue
-            progress(f"{name}: {other} {theirs:.3f}, {copies:.3f} copies from the origin")
-            results |= {f"{name}_{other}": theirs, f"{name}_{other}_copies_from_origin": copies}
+            progress(f"{name}: {other} {baseline:.3f}, {copies:.3f} copies from the origin")
+            results |= {f"{name}_{other}": baseline, f"{name}_{other}_copies_from_origin": copies}
     return Report(
         name="fanout", runs=1, versions=_versions(), results=results, targets=tuple(targets)
     )
 
 
 def _measure(side: Side, case: Case, size: int) -> tuple[float, float]:
-    """The slowest receiver's time to the ideal one, and how many copies left the origin."""
+    """Return the slowest receiver's time ÷ the ideal time, and the copies sent by the origin."""
     ideal = size * 8 / (MBITS * MB)
     mbits = [MBITS] * (case.receivers + 1 + bool(case.sick)) + [SLOW_MBITS] * case.slow
     delays = [at * case.late * ideal for at in range(len(mbits) - 1)]
@@ -127,6 +128,6 @@ def _versions() -> dict[str, str]:
         libtorrent = "missing: pip install libtorrent"
     aria2 = "missing: apt install aria2"
     if shutil.which("aria2c"):
-        said = subprocess.run(["aria2c", "--version"], capture_output=True, text=True, check=True)
-        aria2 = said.stdout.split()[2]
+        output = subprocess.run(["aria2c", "--version"], capture_output=True, text=True, check=True)
+        aria2 = output.stdout.split()[2]
     return {"libtorrent": libtorrent, "aria2": aria2}

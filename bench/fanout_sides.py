@@ -1,4 +1,4 @@
-"""Ways of one file from one host to several at once: Blixard's movers, BitTorrent, HTTP."""
+"""Distributes one file to several hosts with Blixard's image movers, BitTorrent or HTTP."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ PORT = 6881
 Sick = Literal["", "frozen", "killed", "cut"]
 
 Command = Callable[[Path, Path, Path], list[str]]
-"""Has a torrent, the directory for its file, and what is to be made when that is whole."""
+"""Builds a command from a torrent, the download directory, and a file to create on completion."""
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """Seconds from each receiver's beginning until it had the file; bytes that left the origin.
+    """The seconds that each receiver took, and the bytes that the origin sent.
 
-    A receiver on a slower line, which is the last one, is not waited for.
+    A receiver on a slower link, which is always the last receiver, is not waited for.
     """
 
     seconds: tuple[float, ...]
@@ -47,7 +47,7 @@ class Outcome:
 
 
 class FarHost(Host):
-    """A node whose mover is on a host of its own."""
+    """A node whose mover runs in its own network namespace."""
 
     def __init__(self, root: Path, number: int, others: dict[str, Host], net: NetHost) -> None:
         super().__init__(root, number, others)
@@ -55,12 +55,12 @@ class FarHost(Host):
         self.address = net.address
 
     async def _start(self) -> process.MoverProcess:
-        # The event loop has one thread, and nothing else in it needs the network.
+        # Switching the event loop's thread is safe: nothing else in it needs the network.
         with self.net.inside():
             return await super()._start()
 
     def fall(self, sick: Sick) -> None:
-        """Let something befall it."""
+        """Inject a fault."""
         if sick == "cut":
             self.net.cut()
         else:
@@ -68,7 +68,7 @@ class FarHost(Host):
             os.kill(self.started[-1].pid, signals[sick])
 
     def thaw(self) -> None:
-        """Let its mover go on."""
+        """Resume the frozen mover."""
         os.kill(self.started[-1].pid, signal.SIGCONT)
 
 
@@ -81,9 +81,10 @@ def blixard(
     sick: Sick = "",
     after: float = 0.0,
 ) -> Outcome:
-    """Movers: mutual TLS, each chunk and the whole verified, synced to the disk.
+    """Distribute with image movers, using mutual TLS, verification and sync to disk.
 
-    :param sick: what befalls the last receiver `after` so many seconds; it is not waited for.
+    :param sick: the fault injected into the last receiver after `after` seconds. That receiver is
+        not waited for.
     """
     return asyncio.run(_blixard(nets, root, file, delays, sick, after))
 
@@ -104,17 +105,18 @@ async def _blixard(
     with file.open("rb") as opened:
         image = await origin.store.import_fd(opened.fileno())
     try:
-        # A first small one: the movers run then, as those of daemons that are in use.
+        # Transfer a small image first, so that the movers are running, as in a busy daemon.
         small = await origin.take_in(os.urandom(1 << 20))
         await asyncio.gather(*(node.fetch(small, origin.peer.name) for node in receivers))
-        # Movers give way to a host's guests. Here there are none, and the others' programs do not.
+        # Movers lower their priority in favor of guests. Undo that, because the other programs do
+        # not.
         os.setpriority(os.PRIO_PGRP, 0, os.nice(0))
         before = origin.net.sent_bytes()
         fetching = [
             spawn(
                 _fetched(node, image, origin, receivers, delay),
                 name="fetch",
-                on_failure=lambda _: None,  # who gathers them sees it
+                on_failure=lambda _: None,  # gather reports the failure
             )
             for node, delay in zip(receivers, delays, strict=True)
         ]
@@ -144,7 +146,7 @@ async def _fetched(
         size_bytes=image.size_bytes,
         manifest_digest=image.manifest_digest,
         holders=(origin.peer.name,),
-        others=tuple(one.peer.name for one in receivers),
+        others=tuple(receiver.peer.name for receiver in receivers),
     )
     begun = time.monotonic()
     async for _ in node.mover.fetch(order):
@@ -153,12 +155,12 @@ async def _fetched(
 
 
 def _counted(nets: Sequence[NetHost]) -> int:
-    """How many receivers are waited for."""
+    """Return the number of receivers to wait for."""
     return sum(net.mbit == nets[0].mbit for net in nets[1:])
 
 
 def libtorrent(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:
-    """BitTorrent by libtorrent, as it comes."""
+    """Distribute with libtorrent's defaults."""
     if find_spec("libtorrent") is None:
         raise CannotMeasure("libtorrent is not installed")
 
@@ -169,7 +171,7 @@ def libtorrent(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence
 
 
 def aria2(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:
-    """BitTorrent by aria2, as it comes."""
+    """Distribute with aria2's BitTorrent defaults."""
     if shutil.which("aria2c") is None:
         raise CannotMeasure("aria2 is not installed")
 
@@ -205,14 +207,14 @@ def _torrent(
             for net, directory, done in zip(nets, directories, marks, strict=True)
         ]
         with _running(commands[0]):
-            _wait_for(marks[0])  # it has checked its own copy
+            _wait_for(marks[0])  # the seeder has verified its file
             before = nets[0].sent_bytes()
             seconds = _timed(commands[1:], marks[1:], delays, _counted(nets))
             return Outcome(seconds, nets[0].sent_bytes() - before)
 
 
 def http(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:
-    """One HTTP server, from which all load."""
+    """Distribute from a single HTTP server."""
     serve = [sys.executable, "-m", "http.server", "--directory", str(file.parent), "8000"]
     url = f"http://{nets[0].address}:8000/{file.name}"
     marks = [root / f"done{at}" for at in range(1, len(nets))]
@@ -233,7 +235,10 @@ def http(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float
 def _timed(
     commands: Sequence[list[str]], marks: Sequence[Path], delays: Sequence[float], counted: int
 ) -> tuple[float, ...]:
-    """Run each from its time on, until the first ones have made their mark; what each took."""
+    """Start each command after its delay.
+
+    Return how long the first `counted` commands took to create their marker files.
+    """
     begun = time.monotonic()
     took: dict[int, float] = {}
     with ExitStack() as running:
@@ -262,7 +267,7 @@ def _wait_for(mark: Path) -> None:
 
 @contextmanager
 def _running(command: Sequence[str]) -> Iterator[None]:
-    """Let a program run meanwhile."""
+    """Run a program for the duration of the block."""
     try:
         program = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     except FileNotFoundError as error:

@@ -1,6 +1,6 @@
-"""Hosts of their own network each, behind one switch, with lines of a given bandwidth both ways.
+"""Simulates hosts behind one switch, each with a given bandwidth in both directions.
 
-Network namespaces that are joined by a bridge; both ends of each host's cable are shaped.
+The hosts are network namespaces joined by a bridge. Both ends of each link are shaped.
 """
 
 from __future__ import annotations
@@ -30,28 +30,28 @@ class NetHost:
     mbit: int
 
     def command(self, *words: str) -> list[str]:
-        """The words as a command that runs on this host."""
+        """Wrap a command so that it runs in this host's namespace."""
         return ["ip", "netns", "exec", self.namespace, *words]
 
     @contextmanager
     def inside(self) -> Iterator[None]:
-        """Let what this thread opens or starts meanwhile be on this host."""
+        """Move this thread into the host's namespace for the duration of the block."""
         with (
             Path("/proc/thread-self/ns/net").open("rb") as here,
-            Path("/run/netns", self.namespace).open("rb") as there,
+            Path("/run/netns", self.namespace).open("rb") as target,
         ):
-            _enter(there.fileno())
+            _enter(target.fileno())
             try:
                 yield
             finally:
                 _enter(here.fileno())
 
     def cut(self) -> None:
-        """Pull its cable."""
+        """Take the host's link down."""
         _ip("-n", self.namespace, "link", "set", CABLE, "down")
 
     def sent_bytes(self) -> int:
-        """What its network card has sent so far, headers included."""
+        """Return the bytes that the host's interface has sent, including headers."""
         shown = _ip(
             "netns", "exec", self.namespace, "cat", "/sys/class/net/cable0/statistics/tx_bytes"
         )
@@ -60,9 +60,9 @@ class NetHost:
 
 @contextmanager
 def hosts(mbits: Sequence[int]) -> Iterator[list[NetHost]]:
-    """Hosts with lines of so many Mbit/s each way; removed at the end.
+    """Yield one host for each bandwidth in Mbit/s, and remove the hosts afterwards.
 
-    :raises CannotMeasure: where there can be no namespaces.
+    :raises CannotMeasure: if namespaces cannot be created.
     """
     if os.geteuid():
         raise CannotMeasure("network namespaces need root")
@@ -108,7 +108,7 @@ def _attach(switch: str, number: int, mbit: int) -> NetHost:
 
 
 def _remove() -> None:
-    """Remove the namespaces of this process, and of those that were killed."""
+    """Remove the namespaces of this process, and of benchmark processes that no longer exist."""
     for line in _ip("netns", "list").splitlines():
         name = line.split()[0]
         prefix, _, rest = name.partition("-")

@@ -1,11 +1,11 @@
-"""Import of an image through the daemon, by path and by upload, beside coreutils and openssl.
+"""Image import through the daemon, by path and by upload, compared with coreutils and openssl.
 
-- ours: ShareVmImage and UploadVmImage over the HTTP Unix socket: copied sparse, hashed, synced,
-  published and recorded;
-- theirs: ``cp --sparse=always; sync -f; openssl dgst -sha256``.
+- Blixard: ShareVmImage and UploadVmImage over the HTTP Unix socket. The image is copied sparsely,
+  hashed, synced, published and recorded.
+- Baseline: ``cp --sparse=always; sync -f; openssl dgst -sha256``.
 
-All take turns on the same file. The daemon's peak memory is the kernel's high-water mark of its
-resident set, set back before each import (proc(5), clear_refs).
+All variants alternate on the same file. The daemon's peak memory is the kernel's RSS high-water
+mark, reset before each import (proc(5), clear_refs).
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ NAME, VERSION = "half-sparse", "1"
 
 
 class Imported(NamedTuple):
-    """One import: its seconds, and the daemon's peak resident memory meanwhile."""
+    """The duration of one import, and the daemon's peak RSS during it."""
 
     seconds: float
     peak_mib: float
 
 
 class Rounds(NamedTuple):
-    """What each round measured."""
+    """The measurements of each round."""
 
     path: list[Imported]
     upload: list[Imported]
@@ -47,7 +47,7 @@ class Rounds(NamedTuple):
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module. The file is half sparse and lies in the temporary directory."""
+    """Run the benchmark on a half-sparse file in the temporary directory."""
     runs, mebibytes = (3, 64) if quick else (5, 2048)
     try:
         versions = {"coreutils": _version("cp"), "openssl": _version("openssl")}
@@ -59,10 +59,10 @@ def run(*, quick: bool, progress: Progress) -> Report:
         raise CannotMeasure(str(error)) from error
     path, upload = _seconds(rounds.path), _seconds(rounds.upload)
     peaks = {
-        way: max(one.peak_mib for one in imports)
+        way: max(result.peak_mib for result in imports)
         for way, imports in (("path", rounds.path), ("upload", rounds.upload))
     }
-    theirs = statistics.median(rounds.coreutils)
+    baseline = statistics.median(rounds.coreutils)
     return Report(
         name="image_import",
         runs=runs,
@@ -73,15 +73,15 @@ def run(*, quick: bool, progress: Progress) -> Report:
             "path_seconds_all": path,
             "upload_seconds_median": statistics.median(upload),
             "upload_seconds_all": upload,
-            "coreutils_seconds_median": theirs,
+            "coreutils_seconds_median": baseline,
             "coreutils_seconds_all": rounds.coreutils,
-            "upload_ratio": statistics.median(upload) / theirs,
+            "upload_ratio": statistics.median(upload) / baseline,
             **{f"{way}_peak_rss_mib": peak for way, peak in peaks.items()},
         },
         targets=(
             Target(
                 what="import by path: seconds of ours over seconds of cp, sync and openssl",
-                value=statistics.median(path) / theirs,
+                value=statistics.median(path) / baseline,
                 op="<=",
                 target=RATIO_MAX,
             ),
@@ -99,7 +99,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 def _seconds(imports: list[Imported]) -> list[float]:
-    return [one.seconds for one in imports]
+    return [result.seconds for result in imports]
 
 
 def _version(program: str) -> str:

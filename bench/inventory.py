@@ -1,8 +1,8 @@
-"""Inventory: `ansible-inventory --list` of 10,000 VMs, beside the same hosts in a static YAML file.
+"""Inventory: `ansible-inventory --list` of 10,000 VMs, compared with a static YAML file.
 
-The plugin asks a daemon over HTTPS, without a cache. The static file has the same hosts with the
-same variables, and both sides must print the same. Processor time includes the daemon's. For
-scale, a static file with nothing but the hosts' names is measured too. All take turns.
+The plugin queries a daemon over HTTPS, without a cache. The static file has the same hosts and
+variables, and both must produce the same output. CPU time includes the daemon's. For scale, a
+static file with only the host names is also measured. All variants alternate.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ CLOCKS = {"seconds": "elapsed time", "cpu_seconds": "processor time"}
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, vms = (3, 200) if quick else (3, 10_000)
     with scratch_directory() as root:
         daemon = DaemonProcess(root, name="bench")
@@ -91,8 +91,8 @@ def _measure(
         spent[f"{side}_seconds"].append(time.perf_counter() - began)
         spent[f"{side}_cpu_seconds"].append(_cpu_seconds(daemon) - used)
         progress(f"{side}: {spent[f'{side}_cpu_seconds'][-1]:.1f} s of a processor")
-        # Text from a plugin is printed with a mark that it is no template.
-        plain = json.loads(printed, object_hook=lambda one: one.get("__ansible_unsafe", one))
+        # Ansible wraps strings from a plugin to mark them as unsafe for templating.
+        plain = json.loads(printed, object_hook=lambda entry: entry.get("__ansible_unsafe", entry))
         return dict(plain["_meta"]["hostvars"])
 
     for number in range(runs):
@@ -113,7 +113,7 @@ def _write(daemon: DaemonProcess, side: str, content: Mapping[str, object]) -> N
 
 
 def _cpu_seconds(daemon: DaemonProcess) -> float:
-    """Of the daemon and of all commands that have ended."""
+    """Return the CPU seconds of the daemon and of all finished commands."""
     ended = resource.getrusage(resource.RUSAGE_CHILDREN)
     return ended.ru_utime + ended.ru_stime + usage(daemon.pid).cpu_seconds
 
@@ -129,7 +129,7 @@ def _list(source: Path) -> bytes:
             "HOME": str(source.parent),
             "LC_ALL": "C.UTF-8",
             "ANSIBLE_COLLECTIONS_PATH": str(ROOT),
-            # By default the plugin `auto` would parse the static file once more, for nothing.
+            # By default the `auto` plugin would needlessly parse the static file a second time.
             "ANSIBLE_INVENTORY_ENABLED": "blixard.core.blixard,yaml",
             "ANSIBLE_INVENTORY_UNPARSED_FAILED": "1",
         },

@@ -1,13 +1,15 @@
-"""One image from one node to another over loopback, verified and on disk; beside rsync and scp.
+"""Image transfer between two nodes over loopback, compared with rsync and scp.
 
-- ours: two daemons with their movers, mutual TLS, every chunk and the whole file checked, synced;
-- later: the same for each node after that one, which has confirmed the manifest: chunks are
-  checked, and the whole is not hashed again;
-- theirs: ``rsync --whole-file`` from a daemon without encryption, the same over ssh, and ``scp``,
-  each with ``sync``.
+- ours: two daemons with their movers and mutual TLS. Every chunk and the complete file are verified
+  and synced.
+- later: the same, for a node that fetches after another has confirmed the manifest. Chunks are
+  verified, but the complete file is not hashed again.
+- Baselines: ``rsync --whole-file`` from an unencrypted daemon, the same over ssh, and ``scp``, each
+  followed by ``sync``.
 
-All take turns on the same file of random bytes, at the priority that movers have: else other work
-on the machine would slow ours alone. Processor time is that of both sides together.
+All variants alternate on the same file of random bytes. They all run at the movers' priority,
+because other load on the machine would otherwise slow only Blixard. CPU time is the sum of both
+sides.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ OURS, LATER, RSYNC, RSYNC_SSH, SCP = "ours", "later", "rsync", "rsync_ssh", "scp
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, mebibytes = (3, 256) if quick else (5, 2048)
     try:
         with scratch_directory() as root:
@@ -59,7 +61,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     for way, copies in measured.items():
         results |= {
             f"{way}_seconds_median": seconds[way],
-            f"{way}_seconds_all": [one.seconds for one in copies],
+            f"{way}_seconds_all": [copy.seconds for copy in copies],
             f"{way}_mb_per_second": gigabytes * 1000 / seconds[way],
             f"{way}_cpu_seconds_per_gb": _median(copies, "cpu_seconds") / gigabytes,
         }
@@ -72,11 +74,11 @@ def run(*, quick: bool, progress: Progress) -> Report:
         targets=tuple(
             Target(
                 what=f"one image to {whom}, verified and on disk: times the rate of {what}",
-                value=seconds[way] / seconds[ours],
+                value=seconds[way] / seconds[variant],
                 op=">=",
                 target=target,
             )
-            for ours, whom in ((OURS, "one node"), (LATER, "a later node"))
+            for variant, whom in ((OURS, "one node"), (LATER, "a later node"))
             for way, what, target in (
                 (RSYNC, "rsync -W without encryption", 0.75),
                 (faster, "the faster of scp and rsync -W over ssh", 1.5),
@@ -86,7 +88,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 def _median(copies: list[Copied], field: str) -> float:
-    return statistics.median(getattr(one, field) for one in copies)
+    return statistics.median(getattr(copy, field) for copy in copies)
 
 
 async def _measure(
@@ -96,7 +98,7 @@ async def _measure(
     measured: dict[str, list[Copied]] = {OURS: [], LATER: [], RSYNC: [], RSYNC_SSH: [], SCP: []}
     async with two_nodes(root, source, mebibytes) as (cluster, order):
         loop = asyncio.get_running_loop()
-        # Programs that a thread starts have its priority.
+        # Child processes inherit the thread's priority.
         politely = ThreadPoolExecutor(1, initializer=os.nice, initargs=(NICENESS,))
         for number in range(runs):
             measured[OURS].append(await fetched(cluster, order))
@@ -120,9 +122,9 @@ async def _measure(
 async def two_nodes(
     root: Path, source: Path, mebibytes: int
 ) -> AsyncIterator[tuple[Cluster, FetchOrder]]:
-    """Nodes of which the first one has an image, and what the other one is to be told for it.
+    """Yield a two-node cluster with an image on n1, and the request that fetches it to n2.
 
-    :param source: the file to make of random bytes, below `root`.
+    :param source: the file to fill with random bytes, under `root`.
     """
     with source.open("wb") as file:
         for _ in range(mebibytes):
@@ -142,13 +144,13 @@ async def two_nodes(
 
 
 async def fetched(cluster: Cluster, order: FetchOrder) -> Copied:
-    """Bring the image to the second node, and remove it there again."""
+    """Time the transfer of the image to the second node, then remove that replica."""
     pids = [daemon.pid for daemon in cluster.daemons.values()]
     before, begun = sum(usage(pid).cpu_seconds for pid in pids), time.perf_counter()
     *_, last = [step async for step in orders.fetch(cluster.daemons["n2"], order)]
     seconds = time.perf_counter() - begun
     cpu_seconds = sum(usage(pid).cpu_seconds for pid in pids) - before
-    assert [one.carrier for one in last.sources] == [Carrier.LANE]
+    assert [source.carrier for source in last.sources] == [Carrier.LANE]
     store = Layout(cluster.daemons["n2"].data_dir / "images")
     store.image(order.sha256).unlink()
     manifests.remove(store, order.sha256)

@@ -1,4 +1,4 @@
-"""Calls over a wire: so many outstanding at a time, each timed."""
+"""Generates load with a fixed number of outstanding calls, and times each call."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ P99 = 98  # index into the 99 cut points of statistics.quantiles(n=100)
 
 
 class Load(NamedTuple):
-    """What one run of calls came to."""
+    """The throughput and latency of one run."""
 
     per_second: float
     p50_ms: float
@@ -20,7 +20,7 @@ class Load(NamedTuple):
 
 
 async def drive(call: Callable[[int], Awaitable[object]], *, calls: int, outstanding: int) -> Load:
-    """Make `calls` calls, the n-th as ``call(n)``, always `outstanding` of them under way."""
+    """Make `calls` calls, the n-th as ``call(n)``, keeping `outstanding` calls in flight."""
     numbers = iter(range(calls))
     seconds: list[float] = []
 
@@ -38,5 +38,5 @@ async def drive(call: Callable[[int], Awaitable[object]], *, calls: int, outstan
 
 
 def middle(loads: list[Load]) -> Load:
-    """The median of each figure over several runs."""
+    """Return the median of each figure over several runs."""
     return Load(*(statistics.median(figures) for figures in zip(*loads, strict=True)))

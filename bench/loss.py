@@ -1,7 +1,7 @@
-"""QUIC over a path that loses: our congestion control beside cubic, and how two flows share.
+"""QUIC on a lossy path: Blixard's congestion control compared with cubic, and flow fairness.
 
-A relay in a process of its own delays datagrams by 10 ms each way and loses 1% of them. For the
-shares it is a narrow link of 2 MB/s instead, which loses what its queue does not hold.
+A relay in a separate process delays datagrams by 10 ms each way and drops 1% of them. For the
+fairness cases it is instead a 2 MB/s bottleneck, which drops datagrams when its queue is full.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ GAIN_MIN = 15.0
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds, times = (3, 1) if quick else (7, 3)
     alone = {
         "bbr": Transfer(size=times * 30 * MB, path=LOSSY),

@@ -1,4 +1,4 @@
-"""Puts many VMs into the state of a stopped daemon, as if they had been created long ago."""
+"""Inserts many VMs directly into the state of a stopped daemon."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ _IMAGE_SHA256 = "5" * 64
 
 
 def add_vms(directory: Path, count: int) -> tuple[float, int]:
-    """Add VMs of hosts that are no members, and make a snapshot as the daemon does.
+    """Add VMs that belong to non-member hosts, and write a snapshot as the daemon does.
 
-    Returns how many seconds that snapshot took, and its length in bytes.
+    Returns the seconds that the snapshot took, and its size in bytes.
     """
     records = [vm_record(number) for number in range(count)]
     vms = HashTrieMap({vm.uuid: vm for vm in records})
@@ -36,7 +36,7 @@ def add_vms(directory: Path, count: int) -> tuple[float, int]:
 def change_state(
     directory: Path, change: Callable[[ClusterState], ClusterState]
 ) -> tuple[float, int]:
-    """Have a stopped daemon begin with another state; returns what `add_vms` does."""
+    """Apply `change` to a stopped daemon's state. Return the same values as `add_vms`."""
     state = change(replayed(directory, StateMachine()).state)
     store = RaftStore.open(directory)
     try:
@@ -51,7 +51,7 @@ def change_state(
 
 
 def vm_record(number: int) -> VmRecord:
-    """A VM that is off, described as people do."""
+    """Return the record of a stopped VM with a realistic specification."""
     name = f"app-{number:06d}"
     spec = VmSpec(
         name=name,

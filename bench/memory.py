@@ -1,6 +1,6 @@
-"""Memory of the processes that bring a sparse image of 20 GB from one node to another.
+"""Peak memory while transferring a sparse 20 GB image from one node to another.
 
-Two movers as daemons run them; their peaks are the kernel's high-water marks of the resident set.
+Two image movers run as they do under a daemon. The peaks are the kernel's RSS high-water marks.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ GB = 10**9
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module. One part in twenty of the image is data, spread over all of it."""
+    """Run the benchmark. One twentieth of the image is data, evenly distributed."""
     size_bytes = GB if quick else 20 * GB
     with scratch_directory() as root:
         source = root / "sparse.raw"
@@ -50,7 +50,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 def make_sparse(path: Path, size_bytes: int) -> None:
-    """Write a file of which every twentieth MB is no hole."""
+    """Write a sparse file in which every twentieth MB is data."""
     with path.open("wb") as file:
         for at in range(0, size_bytes, 20 * 10**6):
             file.seek(at)

@@ -1,12 +1,12 @@
-"""A guest that moves live between two hosts; beside virsh migrate with the same flags.
+"""Live migration between two hosts, compared with virsh migrate with the same flags.
 
-- ours: MigrateVm, from when the target has made ready until the operation is completed;
-- theirs: ``virsh migrate --live --p2p --copy-storage-inc --suspend`` over qemu+tcp, unencrypted,
-  and ``virsh resume`` at the target once that returns. Nobody records anything, and nothing keeps
-  it to one copy. Disk, image and seed are made ready beforehand.
+- Blixard: MigrateVm, from when the target is prepared until the operation completes.
+- virsh: ``virsh migrate --live --p2p --copy-storage-inc --suspend`` over unencrypted qemu+tcp, then
+  ``virsh resume`` on the target. Nothing is recorded, and nothing prevents split brain. Disk, image
+  and seed are prepared beforehand.
 
-Both sides take turns with guests that are alike. A guest writes a dot to its console each 5 ms: its
-downtime is what lies between the last one at the source and the first one at the target.
+Both sides alternate with identical guests. A guest writes a dot to its console every 5 ms. Its
+downtime is the gap between the last dot on the source and the first dot on the target.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from blixard.model.errors import BlixardError
 RATIO_MAX = 1.1
 BYTES_RATIO_MAX = 1.02
 CASES = {"small": 128, "writing": 1024}
-"""The memory of each guest in MiB. The larger one goes on writing there."""
+"""The memory of each guest in MiB. The larger guest keeps dirtying its memory."""
 IMAGE_MB = 1000
 MIB = 1 << 20
 
 
 def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES)) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds = 3 if quick else 10
     results: dict[str, object] = {"image_mb": IMAGE_MB}
     targets: list[Target] = []
@@ -40,7 +40,7 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
                 measured, hold = _measure(hosts, case, rounds, progress)
                 results |= measured
                 targets += hold
-    except (AssertionError, OSError, BlixardError) as error:  # the lab's own failures are the first
+    except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
         raise CannotMeasure(str(error)) from error
     return Report(
         name="migrate", runs=rounds, versions=versions, results=results, targets=tuple(targets)
@@ -50,7 +50,7 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
 def _measure(
     hosts: Hosts, case: str, rounds: int, progress: Progress
 ) -> tuple[dict[str, object], list[Target]]:
-    """Figures of one guest, and what they should be."""
+    """Return the figures and targets for one case."""
     memory_mib = CASES[case]
     moves: tuple[list[Move], list[Move]] = [], []
 
@@ -62,20 +62,20 @@ def _measure(
         )
 
     with ExitStack() as made:
-        ours = Ours(hosts, f"bench-{case}", memory_mib)
-        made.callback(ours.close)
-        virsh = Virsh(hosts, ours)
+        vm = Ours(hosts, f"bench-{case}", memory_mib)
+        made.callback(vm.close)
+        virsh = Virsh(hosts, vm)
         made.callback(virsh.close)
-        in_turn([ours, virsh], 1 + rounds, told)
-        least = ours.disk_bytes() + memory_mib * MIB
+        in_turn([vm, virsh], 1 + rounds, told)
+        least = vm.disk_bytes() + memory_mib * MIB
         whole = virsh.move(WHOLE).sent_bytes
-    first, (mine, theirs) = moves[0][0], (side[1:] for side in moves)
-    seconds = _ratio(mine, theirs, "seconds")
-    still = _ratio(mine, theirs, "still_seconds")
+    first, (mine, baseline) = moves[0][0], (side[1:] for side in moves)
+    seconds = _ratio(mine, baseline, "seconds")
+    still = _ratio(mine, baseline, "still_seconds")
     sent = statistics.median(move.sent_bytes for move in mine)
     figures = {
         **_figures("ours", mine),
-        **_figures("virsh", theirs),
+        **_figures("virsh", baseline),
         "ours_first_seconds": first.seconds,
         "ours_ready_seconds_median": statistics.median(move.ready_seconds for move in mine),
         "overlay_and_memory_mb": least / MB,
@@ -85,15 +85,15 @@ def _measure(
         Target(what=f"{case}: seconds over virsh's", value=seconds, op="<=", target=RATIO_MAX),
         Target(what=f"{case}: downtime over virsh's", value=still, op="<=", target=RATIO_MAX),
     ]
-    if case == "small":  # what a guest writes meanwhile is sent again
+    if case == "small":  # the other guest's dirtied pages are sent again
         what = "small: bytes on the wire over those of overlay and memory"
         targets.append(Target(what=what, value=sent / least, op="<=", target=BYTES_RATIO_MAX))
     return {f"{case}_{name}": value for name, value in figures.items()}, targets
 
 
 def _ratio(mine: list[Move], theirs: list[Move], field: str) -> float:
-    ours, others = ([getattr(move, field) for move in side] for side in (mine, theirs))
-    return float(statistics.median(ours) / statistics.median(others))
+    blixard, others = ([getattr(move, field) for move in side] for side in (mine, theirs))
+    return float(statistics.median(blixard) / statistics.median(others))
 
 
 def _figures(side: str, moves: list[Move]) -> dict[str, object]:

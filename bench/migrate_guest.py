@@ -1,17 +1,18 @@
-"""The guest of `migrate`: writes to its disk and its memory, and a dot each 5 ms to its console.
+"""The guest for bench.migrate: it writes to disk and memory, and prints a dot every 5 ms.
 
-It is a boot sector, so that it runs at once and says the same on every machine.
+The guest is a boot sector, so it starts immediately and behaves the same on every machine.
 """
 
 from __future__ import annotations
 
 WRITTEN_MIB = 8
-"""So much of its disk it writes when it boots, behind the first MiB."""
+"""The amount that the guest writes to its disk at boot, after the first MiB."""
 WRITES_FROM_MIB = 512
-"""With so much memory it goes on writing there: 2,000 pages a second, in turn of 62 MiB."""
+"""With this much memory or more, the guest dirties 2,000 pages per second, cycling through 62 MiB.
+"""
 DOT = b"."
 
-# As GNU as translates it, in 16-bit mode at 0x7c00.
+# Machine code as assembled by GNU as, for 16-bit mode at 0x7c00.
 _CODE = """
 31c0 8ed8 8ed0 bc007c fc    ax, ds, ss = 0; the stack ends where this begins
 b90010 8ec1 31ff b05a       64 KiB at 0x10000 that are not zero
@@ -49,6 +50,6 @@ ffff0000 00928f00
 
 
 def boot_sector() -> bytes:
-    """See the module."""
+    """Return the 512-byte boot sector."""
     code = bytes.fromhex("".join(line.partition("  ")[0] for line in _CODE.splitlines()))
     return code.ljust(510, b"\0") + b"\x55\xaa"

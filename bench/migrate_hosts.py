@@ -1,4 +1,4 @@
-"""Two hosts of a lab for `migrate`: one cluster, and libvirts that reach each other over TCP."""
+"""Two lab hosts for bench.migrate, in one cluster, whose libvirt daemons connect over TCP."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ NAMES = ("node1", "node2")
 CALL_SECONDS = 300.0
 IMAGE = "bench:1"
 MB = 10**6
-# libvirt gets its port only where nobody has woken it yet, as our daemon does at once. Anybody may
-# connect: the lab's hosts reach nothing but each other and this machine.
+# libvirtd picks up its TCP socket only when it starts, and blixardd activates libvirtd immediately,
+# so stop both first. No authentication is needed, because the lab's hosts can reach only each other
+# and this machine.
 _OPEN_LIBVIRT = """
 systemctl is-active --quiet libvirtd-tcp.socket && exit
 echo 'auth_tcp = "none"' >> /etc/libvirt/libvirtd.conf
@@ -32,7 +33,7 @@ systemctl start blixardd.service
 
 
 class Hosts:
-    """A context manager. The lab must be up; its hosts may be members of one cluster already."""
+    """A context manager for the two hosts. The lab must be up, and may already form a cluster."""
 
     def __init__(self, lab: Lab, directory: Path) -> None:
         self.hosts = {name: Host(lab, name) for name in NAMES}
@@ -56,14 +57,14 @@ class Hosts:
         self.client.close()
 
     def other(self, host: Host) -> Host:
-        """The one that is not this one."""
-        return next(one for one in self.hosts.values() if one is not host)
+        """Return the other host."""
+        return next(candidate for candidate in self.hosts.values() if candidate is not host)
 
     @property
     def versions(self) -> dict[str, str]:
-        """Of libvirt and QEMU."""
-        said = self.hosts[NAMES[0]].run("virsh", "version")
-        lines = dict(line.split(": ", 1) for line in said.splitlines() if ": " in line)
+        """The versions of libvirt and QEMU."""
+        output = self.hosts[NAMES[0]].run("virsh", "version")
+        lines = dict(line.split(": ", 1) for line in output.splitlines() if ": " in line)
         return {
             "libvirt": lines["Using library"].removeprefix("libvirt "),
             "qemu": lines["Running hypervisor"].removeprefix("QEMU "),
@@ -72,7 +73,7 @@ class Hosts:
 
 @contextmanager
 def two_hosts(progress: Progress, image_mb: int) -> Iterator[Hosts]:
-    """A lab of its own, with the guests' image on one of its hosts."""
+    """Create a temporary lab and upload the guests' image to one of its hosts."""
     lab = Lab(f"bench-{os.getpid()}")
     with TemporaryDirectory() as directory:
         try:
@@ -93,7 +94,7 @@ def two_hosts(progress: Progress, image_mb: int) -> Iterator[Hosts]:
 
 
 def sent_bytes(host: Host) -> int:
-    """What a host has sent so far, with all headers that its own kernel makes."""
+    """Return the bytes that a host has sent, including the headers that its kernel adds."""
     lines = Path(f"/proc/{host.init}/net/dev").read_text().splitlines()
     return sum(
         int(line.partition(":")[2].split()[8])

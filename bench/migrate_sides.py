@@ -1,4 +1,4 @@
-"""The two sides of `migrate`: a guest that Blixard moves, and its twin that virsh moves."""
+"""The two sides of bench.migrate: a guest that Blixard migrates, and a twin that virsh migrates."""
 
 from __future__ import annotations
 
@@ -33,8 +33,10 @@ FLAGS = (
 
 @dataclass(frozen=True, kw_only=True)
 class Move:
-    """What one move took. `still_seconds`: from the guest's last dot at the source to its first at
-    the target. `ready_seconds`: what making ready took, which `seconds` does not have in it.
+    """The cost of one migration.
+
+    `still_seconds` is the downtime, from the guest's last dot on the source to its first on the
+    target. `ready_seconds` is the preparation time, which `seconds` excludes.
     """
 
     seconds: float
@@ -44,10 +46,10 @@ class Move:
 
 
 class Side(Protocol):
-    """A guest and who moves it."""
+    """A guest and the tool that migrates it."""
 
     def move(self) -> Move:
-        """Move it to the other host."""
+        """Migrate the guest to the other host."""
         ...
 
 
@@ -73,9 +75,9 @@ class Ours:
         with watching(source, target, [self.directory]) as still:
             begun = time.perf_counter()
             operation = client.migrate_vm(self.name, target.name, live=True)
-            for one in client.follow_operation(operation.id):
-                seen.setdefault(one.state, time.perf_counter())
-                operation = one
+            for update in client.follow_operation(operation.id):
+                seen.setdefault(update.state, time.perf_counter())
+                operation = update
         if operation.state is not OperationState.COMPLETED:
             raise TimeoutError(f"VM {self.name} did not move: {operation.message}")
         ready = min(at for state, at in seen.items() if state is not OperationState.PREPARING)
@@ -89,16 +91,16 @@ class Ours:
         )
 
     def disk_bytes(self) -> int:
-        """What its overlay takes."""
+        """Return the bytes allocated to the VM's overlay."""
         return (self.host.path(self.directory) / DISK).stat().st_blocks * BLOCK_BYTES
 
     def close(self) -> None:
-        """Remove it."""
+        """Delete the VM."""
         self._hosts.client.delete_vm(self.name, force=True)
 
 
 class Virsh:
-    """A domain like that of a VM, with a disk like its, that nobody but virsh knows."""
+    """A domain and disk modeled on a VM, but managed only with virsh."""
 
     def __init__(self, hosts: Hosts, like: Ours) -> None:
         self._hosts = hosts
@@ -130,8 +132,8 @@ class Virsh:
         ready = time.perf_counter()
         before = sent_bytes(source)
         with watching(source, target, [self.directory]) as still:
-            there = f"qemu+tcp://{target.name}/system"
-            source.run("virsh", "migrate", *FLAGS, storage, self.name, there)
+            uri = f"qemu+tcp://{target.name}/system"
+            source.run("virsh", "migrate", *FLAGS, storage, self.name, uri)
             target.run("virsh", "resume", self.name)
             ended = time.perf_counter()
         self.host = target
@@ -143,14 +145,14 @@ class Virsh:
         )
 
     def close(self) -> None:
-        """Remove it."""
+        """Remove the domain and its files."""
         self.host.run("virsh", "destroy", self.name)
         self.host.run("virsh", "undefine", self.name)
         for host in self._hosts.hosts.values():
             shutil.rmtree(host.path(self.directory), ignore_errors=True)
 
     def make_ready(self, host: Host) -> None:
-        """A new and empty disk on the same image, as each move wants it."""
+        """Create an empty overlay on the same image, as each migration requires on its target."""
         directory = host.path(self.directory)
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
@@ -162,7 +164,7 @@ class Virsh:
 
 
 def in_turn(sides: Sequence[Side], rounds: int, told: Callable[[int, int, Move], None]) -> None:
-    """Move each of them in each round."""
+    """Migrate each side once per round."""
     for number in range(rounds):
         for place, side in enumerate(sides):
             told(number, place, side.move())
@@ -172,19 +174,22 @@ def in_turn(sides: Sequence[Side], rounds: int, told: Callable[[int, int, Move],
 def watching(
     source: Host, target: Host, directories: Sequence[str]
 ) -> Iterator[Callable[[], list[float]]]:
-    """For moves: gives how long no dot came from each guest, once all write at the target."""
+    """Watch consoles during a migration.
+
+    Yield a function that returns each guest's downtime after the block ends.
+    """
     first, over = dict[str, float](), threading.Event()
 
     def look() -> None:
         waiting = {directory: target.path(directory) / LOG for directory in directories}
         while waiting and not over.wait(LOOK_SECONDS):
             for directory, log in tuple(waiting.items()):
-                with suppress(OSError):  # there is none yet
+                with suppress(OSError):  # the log does not exist yet
                     if log.stat().st_size:
                         first[directory] = time.time()
                         del waiting[directory]
 
-    # They may be removed.
+    # Open the source logs now, because the migration may remove them.
     files = [os.open(source.path(directory) / LOG, os.O_RDONLY) for directory in directories]
     looks = threading.Thread(target=look, daemon=True)
     looks.start()
@@ -205,7 +210,7 @@ def watching(
 
 
 def _until_it_writes(directory: Path) -> None:
-    """Until the guest has written what it writes once."""
+    """Wait until the guest has finished its initial writes."""
     log = directory / LOG
     _until(lambda: log.exists() and log.read_bytes().endswith(DOT * 9), "the guest has booted")
 

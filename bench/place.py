@@ -1,7 +1,7 @@
-"""Which of 1,000 nodes with 100,000 VMs gets a new one, beside the commit that follows.
+"""Placement of a new VM among 1,000 nodes with 100,000 VMs, compared with the cost of its commit.
 
-Both are decided and done as in a daemon, which is the whole cluster: its log is on this host's
-disk. What is measured is processor time: a commit's is that of all threads together.
+Both run as in a daemon that is the cluster's only member, with its log on this host's disk. The
+measure is CPU time. For a commit it is summed over all threads.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ NODES = 1000
 VMS = 100_000
 HOLDERS = 100
 GROUP = 5
-"""So many VMs are apart from each other."""
+"""The number of VMs in each anti-affinity group."""
 KINDS = ("anywhere", "apart")
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     times = asyncio.run(_measure(100 if quick else 400, progress))
     medians = {name: median(found) * 1e3 for name, found in times.items()}
     return Report(
@@ -64,7 +64,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 async def _measure(count: int, progress: Progress) -> dict[str, list[float]]:
-    """The processor seconds of each placement, and of all the commits."""
+    """Return the CPU seconds of each placement, by kind, and of each commit."""
     times: dict[str, list[float]] = {name: [] for name in (*KINDS, "commit")}
     with scratch_directory() as root:
         node = InProcessNode(root)
@@ -92,9 +92,11 @@ async def _create(
     commits: list[float],
 ) -> None:
     spec = VmSpec(name=name, image="debian:13", placement=rules)
-    wish = Wish(spec=spec, given=given_fields(spec, ()), state=DesiredState.STARTED, asked="host-0")
+    desired = Wish(
+        spec=spec, given=given_fields(spec, ()), state=DesiredState.STARTED, asked="host-0"
+    )
     began = time.thread_time()  # other threads may still be busy with the last commit
-    planned = plan(node.state, wish)
+    planned = plan(node.state, desired)
     placements.append(time.thread_time() - began)
     assert planned.body is not None
     body = drawn(planned.body, _BOX, os.urandom)
@@ -108,7 +110,7 @@ _BOX = SecretBox(bytes(32))
 
 
 def _filled(state: ClusterState) -> ClusterState:
-    """Nodes that are as full as each other, but for a little."""
+    """Return the state with nodes that are almost equally loaded."""
     offer = HostOffer(machines=machines("debian12"), cpu=cpu("cascade_lake"))
     nodes = [
         NodeRecord(

@@ -1,4 +1,4 @@
-"""The peer of a VM's life: libvirt-python and qemu-img as a script would call them."""
+"""The baseline for VM lifecycle benchmarks: libvirt-python and qemu-img, called directly."""
 
 from __future__ import annotations
 
@@ -24,11 +24,12 @@ MAC = "52:54:00:00:00:01"  # a user-mode network is private to its guest
 
 
 class PlainLibvirt:
-    """VMs made and removed over one connection, from any thread.
+    """Creates and removes VMs over one connection, from any thread.
 
-    :param base: the raw image that overlays are made on.
-    :param prefix: of the names of all domains made here; `close` removes every domain with it.
-    :raises CannotMeasure: where libvirt or qemu-img is missing.
+    :param base: the raw backing image of the overlays.
+    :param prefix: the name prefix of all domains created here. `close` removes every domain with
+        this prefix.
+    :raises CannotMeasure: if libvirt or qemu-img is missing.
     """
 
     def __init__(self, root: Path, base: Path, prefix: str, *, memory_mib: int) -> None:
@@ -50,7 +51,7 @@ class PlainLibvirt:
 
     @property
     def versions(self) -> dict[str, str]:
-        """Of libvirt, QEMU and qemu-img."""
+        """The versions of libvirt, QEMU and qemu-img."""
         done = subprocess.run(["qemu-img", "--version"], check=True, capture_output=True, text=True)
         return {
             "libvirt": _version(self._connect.getLibVersion()),
@@ -59,7 +60,7 @@ class PlainLibvirt:
         }
 
     def each(self, work: Callable[[str], None], names: Sequence[str]) -> None:
-        """Do the work for all names at once; raises the first failure after all have ended."""
+        """Run `work` for all names concurrently. Raise the first failure after all have ended."""
         if len(names) == 1:
             work(names[0])
             return
@@ -67,7 +68,7 @@ class PlainLibvirt:
             list(threads.map(work, names))
 
     def up(self, name: str) -> None:
-        """Make the overlay and the seed, define and start, and see it run."""
+        """Create the overlay and the seed, define and start the domain, and check that it runs."""
         domain = self._domain(name)
         Path(domain.directory).mkdir(mode=0o711)
         overlay = domain.overlay
@@ -89,20 +90,20 @@ class PlainLibvirt:
         shutil.rmtree(self._root / name)
 
     def xml(self, name: str) -> str:
-        """The definition of a domain."""
+        """Return the XML definition of a domain."""
         return domain_xml(self._domain(name), Accelerator.TCG, Cache.NONE, OWNER)
 
     def names(self) -> set[str]:
-        """The domains with the prefix."""
+        """Return the names of the domains with the prefix."""
         names = (virtual.name() for virtual in self._connect.listAllDomains())
         return {name for name in names if name.startswith(self._prefix)}
 
     def console_log(self, name: str) -> Path:
-        """What the guest says."""
+        """Return the path of the guest's console log."""
         return VmFiles(self._root / name).console_log
 
     def close(self) -> None:
-        """Remove every domain with the prefix, whoever defined it, and disconnect."""
+        """Remove every domain with the prefix, even if defined elsewhere, and disconnect."""
         for virtual in self._connect.listAllDomains():
             if virtual.name().startswith(self._prefix):
                 if virtual.isActive():
@@ -132,8 +133,10 @@ class PlainLibvirt:
 
 
 def _start_libvirt() -> None:
-    """Start libvirt where it does not run, as the tests do; it stays. Says nothing if it cannot:
-    whoever connects next says why there is no connection."""
+    """Start libvirt if it is not running, as the tests do, and leave it running.
+
+    A failure is ignored here, because the following connection attempt reports it.
+    """
     steps = "set -euo pipefail; . scripts/lib.sh; start_libvirt"
     subprocess.run(["bash", "-c", steps], cwd=ROOT, check=False, stdout=subprocess.DEVNULL)
 

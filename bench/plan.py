@@ -1,8 +1,8 @@
-"""What a node's planner costs while 50 GB come at 10 Gbit/s in a rollout to 1,000 nodes.
+"""CPU cost of a node's transfer planner for 50 GB at 10 Gbit/s in a rollout to 1,000 nodes.
 
-One node's decisions are carried out as its threads would, without bytes: it has links to as many
-neighbours as it may have, which tell of pieces and give them. What takes processor time beside the
-planner is left out: what the neighbours have is made up beforehand.
+The benchmark runs one node's decisions as its threads would, without transferring data. The node
+has the maximum number of neighbors, which announce and deliver pieces. The announcements are
+generated beforehand, so that only the planner's CPU time is measured.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SHARE_MAX = 0.05
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs = 3 if quick else 5
     shares = []
     for number in range(runs):
@@ -63,7 +63,7 @@ def _pieces() -> Pieces:
 
 
 def _cpu_seconds(seed: int) -> float:
-    """Fetch all of it; the processor time of the decisions."""
+    """Simulate fetching the complete image, and return the planner's CPU seconds."""
     draw = random.Random(seed)
     pieces = _pieces()
     others = [f"node{number}" for number in range(NODES)]
@@ -80,8 +80,8 @@ def _cpu_seconds(seed: int) -> float:
     for tick in range(ticks * 10):
         now = tick * NEWS_SECONDS
         if tick < ticks:
-            for node, told in zip(nodes, news[tick], strict=True):
-                planner.offered(node, set_of(told, pieces.count))
+            for node, announced in zip(nodes, news[tick], strict=True):
+                planner.offered(node, set_of(announced, pieces.count))
         _take(planner, nodes, now, piece_seconds)
         contacts.due(now)
         if not planner.missing:
@@ -90,12 +90,15 @@ def _cpu_seconds(seed: int) -> float:
 
 
 def _news(count: int, nodes: list[str], draw: random.Random) -> list[list[list[int]]]:
-    """What each neighbour tells in each tick: all of it in the end, each in an order of its own."""
+    """Return the pieces that each neighbor announces in each tick.
+
+    Each neighbor eventually announces all pieces, in its own order.
+    """
     a_tick = round(NEWS_SECONDS * BYTES_PER_SECOND * count / SIZE_BYTES)
     orders = []
     for _ in nodes:
         order = list(range(count))
-        for start in range(0, count, 20 * a_tick):  # roughly in order, as they come
+        for start in range(0, count, 20 * a_tick):  # roughly in order, as pieces arrive
             part = order[start : start + 20 * a_tick]
             draw.shuffle(part)
             order[start : start + 20 * a_tick] = part
@@ -106,7 +109,7 @@ def _news(count: int, nodes: list[str], draw: random.Random) -> list[list[list[i
 
 
 def _take(planner: Planner, nodes: list[str], now: float, piece_seconds: float) -> None:
-    """Let the line bring what it can in one tick, in turn from all neighbours."""
+    """Deliver as many pieces as the link carries in one tick, round-robin from the neighbors."""
     room = round(NEWS_SECONDS / piece_seconds)
     for node in nodes:
         planner.silent_since(node)

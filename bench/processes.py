@@ -11,7 +11,7 @@ KIB_A_MIB = 1024
 
 @dataclass(frozen=True)
 class Usage:
-    """What a process tree uses. `pss_mib` shares each page among the processes that map it."""
+    """The usage of a process tree. `pss_mib` divides each page among the processes that map it."""
 
     processes: int
     rss_mib: float
@@ -20,28 +20,31 @@ class Usage:
 
 
 def usage(pid: int) -> Usage:
-    """The usage of a process and all its descendants. :raises OSError: where it is gone."""
+    """Return the usage of a process and all its descendants.
+
+    :raises OSError: if the process has exited.
+    """
     pids = tree(pid)
-    rollups = [_rollup(one) for one in pids]
+    rollups = [_rollup(member) for member in pids]
     return Usage(
         processes=len(pids),
-        rss_mib=sum(one["Rss"] for one in rollups) / KIB_A_MIB,
-        pss_mib=sum(one["Pss"] for one in rollups) / KIB_A_MIB,
-        cpu_seconds=sum(_cpu_seconds(one) for one in pids),
+        rss_mib=sum(rollup["Rss"] for rollup in rollups) / KIB_A_MIB,
+        pss_mib=sum(rollup["Pss"] for rollup in rollups) / KIB_A_MIB,
+        cpu_seconds=sum(_cpu_seconds(member) for member in pids),
     )
 
 
 def tree(pid: int) -> list[int]:
-    """A process and its descendants, parents first."""
+    """Return the PIDs of a process and its descendants, parents first."""
     found = [pid]
-    for parent in found:  # grows as it goes
+    for parent in found:  # the list grows during iteration
         for children in Path(f"/proc/{parent}/task").glob("*/children"):
             found += map(int, children.read_text().split())
     return found
 
 
 def _rollup(pid: int) -> dict[str, int]:
-    """The fields of smaps_rollup, in KiB."""
+    """Return the fields of smaps_rollup, in KiB."""
     lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()[1:]
     return {line.split(":")[0]: int(line.split()[1]) for line in lines}
 
@@ -53,18 +56,18 @@ def _cpu_seconds(pid: int) -> float:
 
 
 def thread_seconds(pid: int) -> float:
-    """The processor time of a process's living threads, finer than the ticks of `usage`."""
+    """Return the CPU seconds of a process's live threads, more precisely than `usage`."""
     files = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(file.read_text().split()[0]) for file in files) / 1e9
 
 
 def peak_rss_mib(pid: int) -> float:
-    """The greatest resident set of one process since it began, or since `forget_peak`, in MiB."""
+    """Return a process's peak RSS in MiB, since it started or since `forget_peak`."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     (peak,) = (line for line in lines if line.startswith("VmHWM:"))
     return int(peak.split()[1]) / KIB_A_MIB
 
 
 def forget_peak(pid: int) -> None:
-    """Set the peak of a process back to what is resident now."""
+    """Reset a process's peak RSS to its current RSS."""
     Path(f"/proc/{pid}/clear_refs").write_text("5")

@@ -1,14 +1,16 @@
-"""What a copy on another node costs: bytes on the wire, the guest's write rate, its longest stall.
+"""Replication cost: bytes sent, the guest's write rate, and its longest write stall.
 
-Two Linux guests that are alike take turns on one of two lab hosts. One is protected, one is not.
+Two identical Linux guests alternate on one of two lab hosts. Only one guest is replicated.
 
-- wire: the guest writes 20 MiB that do not compress. Counted is all that its host sends until the
-  copy has them, with the headers of packets and what members say to each other anyway.
-- rate: a guest overwrites 256 MiB again and again, as fast as it can. Each window is one interval
-  long and has one checkpoint, of all of that. Both hosts share this machine's processors and disk.
-- stall: the longest time between two finished writes, as the guest's kernel traces them, around a
-  checkpoint. The other guest gets an incremental ``virsh backup-begin`` into files beside its own.
-  The guests have no file system to freeze, which virsh would not do.
+- wire: the guest writes 20 MiB of incompressible data. The figure is everything that its host sends
+  until the replica has the data, including packet headers and normal cluster traffic.
+- rate: a guest repeatedly overwrites 256 MiB as fast as it can. Each window lasts one replication
+  interval and contains one checkpoint of all that data. Both hosts share this machine's CPUs and
+  disk.
+- stall: the longest time between two completed writes around a checkpoint, as traced by the guest's
+  kernel. The other guest gets an incremental ``virsh backup-begin`` into files next to its disks.
+
+The guests have no file system to freeze, because virsh would not freeze it.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ Measured = tuple[dict[str, object], Target]
 
 
 def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
-    """See the module. `quick` has a quarter of the interval, and of what is overwritten in it."""
+    """Run the benchmark. `quick` uses a quarter of the interval and of the overwritten region."""
     rounds = 3 if quick else 5
     results: dict[str, object] = {}
     targets: list[Target] = []
@@ -48,13 +50,13 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
             versions = hosts.versions
             hosts.client.upload_image(image, *IMAGE.split(":"))
             progress("starting two guests")
-            ours, plain = Protected(hosts, "protected"), Plain(hosts, "plain")
-            ours.prepare()
+            replicated, plain = Protected(hosts, "protected"), Plain(hosts, "plain")
+            replicated.prepare()
             plain.prepare()
             measures: dict[str, Callable[[], Measured]] = {
-                "wire": partial(_wire, hosts, ours, rounds, progress),
-                "rate": partial(_rate, ours, plain, rounds, 4 if quick else 1, progress),
-                "stall": partial(_stall, ours, plain, 3 * rounds, progress),
+                "wire": partial(_wire, hosts, replicated, rounds, progress),
+                "rate": partial(_rate, replicated, plain, rounds, 4 if quick else 1, progress),
+                "stall": partial(_stall, replicated, plain, 3 * rounds, progress),
             }
             for case in cases:
                 figures, target = measures[case]()
@@ -97,7 +99,7 @@ def _rate(ours: Protected, plain: Plain, rounds: int, part: int, progress: Progr
     def protected() -> float:
         with ours.writing(region_mib):
             rate = ours.rate(every - 1, partial(ours.set_interval, every))
-        ours.renew()  # or that would fall into the other side's window
+        ours.renew()  # otherwise this transfer would fall into the other side's window
         return rate
 
     def unprotected() -> float:
@@ -107,7 +109,7 @@ def _rate(ours: Protected, plain: Plain, rounds: int, part: int, progress: Progr
     rates = _in_turn("rate, MiB/s", {"with": protected, "without": unprotected}, rounds, progress)
     figures: dict[str, object] = {"rate_interval_seconds": every, "rate_region_mib": region_mib}
     figures |= {f"rate_{side}_mib_per_second_all": all_ for side, all_ in rates.items()}
-    # Of neighbours in time, which have had about the same machine.
+    # Compare measurements adjacent in time, which saw similar machine load.
     ratios = [mine / other for mine, other in zip(rates["with"], rates["without"], strict=True)]
     what = "the guest's write rate with copies over that without"
     return figures, Target(
@@ -117,7 +119,7 @@ def _rate(ours: Protected, plain: Plain, rounds: int, part: int, progress: Progr
 
 def _stall(ours: Protected, plain: Plain, rounds: int, progress: Progress) -> Measured:
     window = STALL_WINDOW_SECONDS
-    plain.back_up()  # the first one is a full one
+    plain.back_up()  # the first backup is a full backup
     sides: dict[str, Callable[[], float]] = {
         "ours": partial(ours.longest_stall_ms, CHANGED_MIB, window, ours.renew),
         "virsh": partial(plain.longest_stall_ms, CHANGED_MIB, window, plain.back_up),
@@ -136,11 +138,11 @@ def _stall(ours: Protected, plain: Plain, rounds: int, progress: Progress) -> Me
 def _in_turn(
     title: str, sides: dict[str, Callable[[], float]], rounds: int, progress: Progress
 ) -> dict[str, list[float]]:
-    """Each side once a round; every other round begins at the other end."""
+    """Measure each side once per round, reversing the order in every other round."""
     found: dict[str, list[float]] = {side: [] for side in sides}
     for number in range(rounds):
         for side in list(sides)[:: -1 if number % 2 else 1]:
             found[side].append(round(sides[side](), 1))
-        said = ", ".join(f"{side} {all_[-1]}" for side, all_ in found.items())
-        progress(f"{title}, round {number}: {said}")
+        summary = ", ".join(f"{side} {all_[-1]}" for side, all_ in found.items())
+        progress(f"{title}, round {number}: {summary}")
     return found

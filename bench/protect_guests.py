@@ -1,4 +1,4 @@
-"""The guests of `protect`: the test guest with a volume, which it writes past its page cache."""
+"""The guests for bench.protect: the test guest with a volume, which it writes with direct I/O."""
 
 from __future__ import annotations
 
@@ -41,18 +41,18 @@ class _Guest:
         self.uuid = self.client.create_vm(spec, power=Power.RUNNING, on_node=NAMES[0]).uuid
 
     def prepare(self) -> None:
-        """Wait for it, and have all of its volume allocated."""
+        """Wait for the guest agent, and allocate the entire volume."""
         self.client.wait_vm(self.name, [WaitCondition.AGENT], timeout_seconds=CALL_SECONDS)
         self._shell(_PREPARE)
         self.write(256)
 
     def write(self, mib: int) -> None:
-        """Write so much from the start of its volume."""
+        """Write `mib` MiB from the start of the volume."""
         self._shell(_writes(mib))
 
     @contextmanager
     def writing(self, mib: int) -> Iterator[None]:
-        """It has written so much once when the block begins, and does so over and over in it."""
+        """Write `mib` MiB once, then keep rewriting them for the duration of the block."""
         self.write(mib)
         loop = f"while :; do {_writes(mib, '[ -e /tmp/on ] || break')}; done"
         self._shell(f"touch /tmp/on; ({loop}; touch /tmp/off) >/dev/null 2>&1 &")
@@ -60,7 +60,7 @@ class _Guest:
         self._shell("rm /tmp/on; until rm /tmp/off; do sleep 0.1; done")
 
     def rate(self, seconds: float, begin: Callable[[], object]) -> float:
-        """The MiB a second that it writes in so long a time from `begin` on."""
+        """Call `begin`, and return the guest's write rate in MiB/s over `seconds`."""
         before, began = self._written()
         begin()
         time.sleep(max(began + seconds - time.monotonic(), 0))
@@ -68,7 +68,7 @@ class _Guest:
         return (after - before) / MIB / (ended - began)
 
     def longest_stall_ms(self, mib: int, seconds: float, action: Callable[[], object]) -> float:
-        """While the action is done, and for at least so long."""
+        """Return the longest write stall during `action`, observing for at least `seconds`."""
         with self.writing(mib):
             self._shell(f": >{_TRACE}/trace; echo 1 >{_TRACE}/tracing_on")
             until = time.monotonic() + seconds
@@ -78,35 +78,38 @@ class _Guest:
         return float(self._shell(_LONGEST_GAP))
 
     def _written(self) -> tuple[int, float]:
-        """Bytes so far, and when that was."""
+        """Return the bytes written so far, and the time of that reading."""
         words = self.host.run("virsh", "domblkstat", self.uuid).split()
         return int(words[words.index("wr_bytes") + 1]), time.monotonic()
 
     def _shell(self, script: str) -> str:
         items = list(self.client.exec_vm(self.name, ("sh", "-ec", script), timeout_seconds=600))
         if items[-1].exit_code:
-            said = b"".join(item.stderr for item in items).decode(errors="replace")
-            raise CannotMeasure(f"a command failed in guest {self.name}: {said}")
+            stderr = b"".join(item.stderr for item in items).decode(errors="replace")
+            raise CannotMeasure(f"a command failed in guest {self.name}: {stderr}")
         return b"".join(item.stdout for item in items).decode()
 
 
 class Protected(_Guest):
-    """Its copy is renewed when the benchmark says so: another interval begins with a checkpoint."""
+    """A replicated guest. Changing the interval triggers a checkpoint, which `renew` relies on."""
 
     _long = EVERY_SECONDS_MAX
 
     def prepare(self) -> None:
-        """And have a whole copy."""
+        """Prepare the guest and wait for a complete replica."""
         super().prepare()
         self.renew()
 
     def set_interval(self, seconds: int) -> None:
-        """Have a checkpoint now, and then at this interval."""
+        """Trigger a checkpoint now, and then at this interval."""
         spec = VmSpec(name=self.name, protect=Protect(copies=1, every_seconds=seconds))
         self.client.update_vm(spec, update_mask=("protect",))
 
     def renew(self) -> None:
-        """Return when the copy has all that was written before; none follows for long."""
+        """Wait until the replica has all earlier writes.
+
+        The next checkpoint is far in the future.
+        """
         now_ms, until = time.time() * 1000, time.monotonic() + CALL_SECONDS
         self._long -= 1
         self.set_interval(self._long)
@@ -117,12 +120,12 @@ class Protected(_Guest):
 
 
 class Plain(_Guest):
-    """Blixard keeps no copy of it."""
+    """A guest without replication."""
 
     _backups = 0
 
     def back_up(self) -> None:
-        """What changed since the last time, by virsh; returns when that is done."""
+        """Take an incremental backup with virsh and wait for it to finish."""
         number = self._backups = self._backups + 1
         since = f"<incremental>c{number - 1}</incremental>" if number > 1 else ""
         script = f"""

@@ -1,8 +1,8 @@
-"""Bulk over QUIC: processor time for each GB, beside aioquic's own asyncio layer.
+"""QUIC bulk transfer: CPU time per GB, compared with aioquic's own asyncio layer.
 
-One stream between two processes on loopback, in datagrams of 1452 bytes as Ethernet carries them,
-and in the longest that loopback does. Both paced and unpaced: pacing costs timers and shorter
-bursts. aioquic's layer as it comes is paced, with Reno.
+One stream runs between two processes on loopback, with 1452-byte datagrams as on Ethernet, and with
+the largest datagrams that loopback carries. Both paced and unpaced sending are measured, because
+pacing costs timers and shortens bursts. By default aioquic's layer is paced and uses Reno.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ CPU_SHARE_MAX = 0.45
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds, size = (3, 20 * MB) if quick else (7, 100 * MB)
     transfers = {
         "aioquic_paced": Transfer(size=size, stock=True, congestion=("reno",)),
@@ -31,9 +31,13 @@ def run(*, quick: bool, progress: Progress) -> Report:
     for number in range(rounds):
         for name, transfer in transfers.items():
             progress(f"{name}, run {number + 1} of {rounds}")
-            one = measure(transfer)
+            outcome = measure(transfer)
             outcomes[name].append(
-                (one.rates[0], one.send_cpu_seconds_per_gb, one.receive_cpu_seconds_per_gb)
+                (
+                    outcome.rates[0],
+                    outcome.send_cpu_seconds_per_gb,
+                    outcome.receive_cpu_seconds_per_gb,
+                )
             )
     results: dict[str, object] = {"bytes_a_run": size}
     cpu = {}

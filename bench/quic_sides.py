@@ -1,4 +1,4 @@
-"""Bulk over QUIC between two processes: our engine, or aioquic's own asyncio layer."""
+"""Runs a QUIC bulk transfer between two processes, with Blixard's engine or aioquic's layer."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ _processes = multiprocessing.get_context("spawn")
 
 @dataclass(frozen=True, kw_only=True)
 class Transfer:
-    """What is sent, and how.
+    """The parameters of a transfer.
 
-    :param congestion: of each flow; all begin together, over one path.
-    :param path: what lies between; None: nothing but loopback.
+    :param congestion: the congestion control of each flow. All flows start together on one path.
+    :param path: the simulated network path, or None for plain loopback.
     """
 
     size: int
@@ -47,10 +47,10 @@ class Transfer:
 
 @dataclass(frozen=True)
 class Outcome:
-    """What was measured.
+    """The measurements of a transfer.
 
-    :param rates: of each flow, in MB/s.
-    :param shares: of each flow, in what had arrived when the first one ended.
+    :param rates: the rate of each flow, in MB/s.
+    :param shares: each flow's share of the bytes received when the first flow ended.
     """
 
     rates: tuple[float, ...]
@@ -60,21 +60,24 @@ class Outcome:
 
     @property
     def cpu_seconds_per_gb(self) -> float:
-        """Of both sides together."""
+        """The sum for both sides."""
         return self.send_cpu_seconds_per_gb + self.receive_cpu_seconds_per_gb
 
 
 def measure(transfer: Transfer) -> Outcome:
-    """Send once. :raises CannotMeasure: where it takes too long."""
+    """Run one transfer.
+
+    :raises CannotMeasure: if the transfer times out.
+    """
     ca = Authority()
-    there, back = _processes.Pipe()
+    results_pipe, back = _processes.Pipe()
     receiver = _processes.Process(
         target=_run, args=(_receive, transfer, ca.issue(member(1)), back), daemon=True
     )
     receiver.start()
     relay = None
     try:
-        port = _told(there)
+        port = _told(results_pipe)
         if transfer.path is not None:
             front, behind = _processes.Pipe()
             relay = _processes.Process(
@@ -90,7 +93,7 @@ def measure(transfer: Transfer) -> Outcome:
         try:
             near.send(port)
             rates, sent = _told(near)
-            received, arrived = _told(there)
+            received, arrived = _told(results_pipe)
         finally:
             sender.kill()
     finally:
@@ -98,7 +101,7 @@ def measure(transfer: Transfer) -> Outcome:
         if relay is not None:
             relay.kill()
     gigabytes = transfer.size * len(transfer.congestion) / 1e9
-    shares = tuple(one / sum(arrived) for one in arrived)
+    shares = tuple(count / sum(arrived) for count in arrived)
     return Outcome(tuple(rates), shares, sent / gigabytes, received / gigabytes)
 
 
@@ -113,7 +116,7 @@ def _run(work: Callable[..., Any], *arguments: Any) -> None:
 
 
 class _Sink:
-    """Reads all, and says so. The first byte is the flow's number."""
+    """Reads a stream to its end and acknowledges it. The first byte is the flow's number."""
 
     def __init__(self, stream: Stream, counts: list[int], done: Callable[[], None]) -> None:
         self._stream, self._counts, self._done = stream, counts, done
@@ -136,7 +139,7 @@ class _Sink:
 
 
 class _Source:
-    """Waits for the end of the answer."""
+    """Waits for the end of the receiver's acknowledgement."""
 
     def __init__(self) -> None:
         self.room, self.answered = asyncio.Event(), asyncio.Event()
@@ -177,7 +180,7 @@ async def _receive(transfer: Transfer, credentials: NodeCredentials, told: Pipe)
     before = time.process_time()
     await done.wait()
     told.send((time.process_time() - before, at_first_end if any(at_first_end) else [1]))
-    await asyncio.sleep(PATIENCE)  # the last packets are still to be sent; then it is killed
+    await asyncio.sleep(PATIENCE)  # keep sending the last packets until the process is killed
 
 
 async def _send(transfer: Transfer, credentials: NodeCredentials, pipe: Pipe) -> None:

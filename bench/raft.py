@@ -1,10 +1,12 @@
-"""Consensus: commands a second and their latency, beside Debian's etcd.
+"""Consensus: commands per second and their latency, compared with Debian's etcd.
 
-Three members of each on loopback; each syncs its log before it answers for it. One client in
-Python calls the leader of either side over gRPC, in turn, with 1, 64 and 512 commands of 300 B
-outstanding: one a call, and many a call (ours as batches on a stream, etcd's as transactions, its
-one way to take many at once). Ours talk to each other over mutual TLS, etcd's in the clear.
-Besides, our member's gRPC server answers calls that it does nothing for: the floor of ours.
+Each cluster has three members on loopback, and each member syncs its log before acknowledging. One
+Python client calls the two leaders in turn over gRPC, with 1, 64 and 512 commands of 300 B
+outstanding. It sends either one command per call or many: as batches on a stream for Blixard, and
+as transactions for etcd, which has no other way to batch. Blixard's members use mutual TLS, and
+etcd's use plaintext.
+
+As a baseline, the gRPC server of Blixard's member also answers no-op calls.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from bench.report import Progress, Report, Target
 
 COMMAND_BYTES = 300
 COMMANDS_A_TURN = {1: 150, 64: 3000, 512: 6000}
-"""By how many are outstanding."""
+"""Keyed by the number of outstanding commands."""
 
 RATIO_MIN = {
     ("one", 1): 0.5,
@@ -35,11 +37,11 @@ RATIO_MIN = {
     ("many", 64): 1.0,
     ("many", 512): 1.0,
 }
-"""Ours over etcd's, commands a second: by the commands of a call, and what is outstanding."""
+"""Minimum ratio of Blixard's throughput to etcd's, by commands per call and number outstanding."""
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds = 3 if quick else 9
     with both_sides() as (sides, etcd_version):
         loads = asyncio.run(_measure(sides, rounds, progress))
@@ -66,7 +68,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 def _ratio(ours: Sequence[Load], theirs: Sequence[Load]) -> float:
-    """The median of the rounds' ratios."""
+    """Return the median of the per-round ratios."""
     pairs = zip(ours, theirs, strict=True)
     return statistics.median(a.per_second / b.per_second for a, b in pairs)
 
@@ -74,7 +76,7 @@ def _ratio(ours: Sequence[Load], theirs: Sequence[Load]) -> float:
 async def _measure(
     sides: Mapping[str, Side], rounds: int, progress: Progress
 ) -> dict[str, list[Load]]:
-    """The loads by ``SIDE_KIND_OUTSTANDING``."""
+    """Return the loads by ``SIDE_KIND_OUTSTANDING``."""
     loads: dict[str, list[Load]] = defaultdict(list)
     async with AsyncExitStack() as stack:
         puts: dict[tuple[str, str], Put] = {}
@@ -96,13 +98,13 @@ async def _measure(
 
 
 def _nothing(channel: grpc.aio.Channel) -> Put:
-    """Sends a value that is thrown away."""
+    """Return a call that sends a value which the server discards."""
     method = channel.unary_unary(LEADS)
     return lambda values: method(values[0])
 
 
 async def _load(put: Put, kind: str, outstanding: int) -> Load:
-    """Commands a second, and the latency of a call."""
+    """Measure commands per second and the latency per call."""
     at_once = outstanding if kind == "one" else BATCHES
     values = [os.urandom(COMMAND_BYTES - KEY_BYTES)] * (outstanding // at_once)
     calls = COMMANDS_A_TURN[outstanding] // len(values)

@@ -1,7 +1,8 @@
-"""Agents: until 100 of them, which all follow the leader of three members, have a change.
+"""Agents: time until 100 agents that follow the leader of three members have applied a change.
 
-The members are processes, the agents are in this one. An agent that spreads itself chooses any
-member but the leader; here it is told of the leader alone, which has to bear it and go on leading.
+The members are separate processes, and the agents run in this process. Normally an agent chooses a
+member other than the leader. Here the agents know only the leader, which must carry the load
+without losing leadership.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ EVERY_SECONDS = 0.1
 
 
 class Seen:
-    """The state of an agent: when it had which key."""
+    """An agent's state machine, which records when each key was applied."""
 
     def __init__(self) -> None:
         self.times: dict[bytes, float] = {}
@@ -59,7 +60,7 @@ class Seen:
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     changes = 20 if quick else 200
     with (
         scratch_directory() as root,
@@ -133,7 +134,7 @@ async def _leader(cluster: Engines) -> int:
 
 @asynccontextmanager
 async def _agents(cluster: Engines, root: Path, leader: int) -> AsyncIterator[list[Seen]]:
-    """Agents that run, a few joining at a time."""
+    """Start the agents, AT_ONCE at a time, and yield their state machines."""
     running: list[tuple[RaftEngine, PeerWire]] = []
     states = [Seen() for _ in range(AGENTS)]
     turns = asyncio.Semaphore(AT_ONCE)

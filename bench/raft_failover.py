@@ -1,8 +1,8 @@
-"""Failover: from the leader's kill -9 to the next acknowledged write, beside Debian's etcd.
+"""Leader failure: time from kill -9 to the next acknowledged write, compared with Debian's etcd.
 
-Three members of each on loopback, with an election timeout of 1 s. A client asks both survivors
-again and again; the first write that one of them acknowledges ends the time. Then the killed
-member comes back, and writes through it are acknowledged, before the next kill.
+Each cluster has three members on loopback, with an election timeout of 1 s. A client keeps writing
+to both survivors, and the first acknowledged write stops the timer. Before the next kill, the
+killed member restarts and must acknowledge a write.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from bench.report import Progress, Report, Target
 
 SECONDS_MAX = 2.0
 EVERY_SECONDS = 0.1
-"""How often the client tries."""
+"""The interval between the client's attempts."""
 
 VALUE = b"value"
 OPTIONS = (
@@ -29,18 +29,18 @@ OPTIONS = (
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 100),
 )
-"""A member that has just started is found at once."""
+"""Channel options that make the client reconnect quickly to a restarted member."""
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds = 5 if quick else 15
     with both_sides() as (sides, etcd_version):
         seconds = asyncio.run(_measure(sides, rounds, progress))
     results: dict[str, object] = {}
-    for name, each in seconds.items():
-        results[f"{name}_seconds_median"] = statistics.median(each)
-        results[f"{name}_seconds_max"] = max(each)
+    for name, timings in seconds.items():
+        results[f"{name}_seconds_median"] = statistics.median(timings)
+        results[f"{name}_seconds_max"] = max(timings)
     return Report(
         name="raft_failover",
         runs=rounds,
@@ -77,13 +77,13 @@ async def _measure(
 
 
 def _said(seconds: Mapping[str, list[float]]) -> str:
-    return ", ".join(f"{name} {each[-1]:.2f} s" for name, each in seconds.items())
+    return ", ".join(f"{name} {timings[-1]:.2f} s" for name, timings in seconds.items())
 
 
 async def _written(side: Side, numbers: Iterable[int]) -> None:
-    """Write through these members until one of them has acknowledged it.
+    """Write through these members until one of them acknowledges.
 
-    Attempts overlap: one that was forwarded to a dead leader may wait for seconds.
+    Attempts overlap, because an attempt that was forwarded to a dead leader may hang for seconds.
     """
     acknowledged = asyncio.Event()
     async with AsyncExitStack() as stack:

@@ -1,16 +1,15 @@
-"""The Raft log's medium: our append-only file beside SQLite with synchronous=FULL.
+"""Raft log storage: Blixard's append-only file, compared with SQLite with synchronous=FULL.
 
-Both make the same durable: a batch of entries of 300 B and, with it, the hard state whose commit
-index has grown.
+Both durably write a batch of 300 B entries together with a hard state whose commit index has grown.
 
-- ours: `RaftStore.save`, which also keeps the index and the tail that the core reads from;
-- theirs: Python's sqlite3, a WAL journal, one transaction a batch into a table keyed by index,
-  and one row of hard state.
+- Blixard: `RaftStore.save`, which also maintains the index and the tail that the core reads.
+- SQLite: Python's sqlite3 with a WAL journal. Each batch is one transaction into a table keyed by
+  index, plus one row of hard state.
 
-They take turns within each round, some batches at a time, in the same directory: what else the disk
-does meanwhile weighs on both. A round is long enough for what each side does now and then to be in
-it: SQLite copies its journal into the database every 1,000 pages, we write zeros ahead. Figures are
-medians of the rounds, a ratio the median of the rounds' ratios.
+The two alternate within each round, a few batches at a time and in the same directory, so that
+other disk activity affects both. A round is long enough to include periodic work: SQLite
+checkpoints its journal every 1,000 pages, and Blixard preallocates with zeros. Figures are medians
+over the rounds, and a ratio is the median of the per-round ratios.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from blixard.model.errors import BlixardError
 DATA = bytes(range(256)) + bytes(44)
 TURNS = 8
 BATCHES_A_TURN = {1: 50, 64: 20, 512: 4}
-"""How many batches of each size a side writes before it is the other's turn."""
+"""For each batch size, the number of batches that a side writes per turn."""
 
 RATIO_MIN = 1.0
 
@@ -48,7 +47,7 @@ class Ours:
         self._store = RaftStore.open(directory)
 
     def save(self, count: int) -> None:
-        """Make ``count`` more entries durable, and the ones before them committed."""
+        """Durably append ``count`` entries, and mark the earlier entries as committed."""
         last = self._store.last_index()
         entries = [
             Entry(1, index, EntryKind.NORMAL, DATA) for index in range(last + 1, last + count + 1)
@@ -60,7 +59,7 @@ class Ours:
 
 
 class Sqlite:
-    """Does the same to tables."""
+    """Saves batches to SQLite tables."""
 
     def __init__(self, root: Path) -> None:
         self._last = 0
@@ -91,19 +90,19 @@ class Sqlite:
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds = 5 if quick else 21
     try:
         with tempfile.TemporaryDirectory(prefix="bench-", dir="/var/tmp") as directory:
-            ours, theirs = Ours(Path(directory)), Sqlite(Path(directory))
+            raft_store, sqlite = Ours(Path(directory)), Sqlite(Path(directory))
             try:
                 figures = {
-                    batch: _compare(ours.save, theirs.save, batch, rounds, progress)
+                    batch: _compare(raft_store.save, sqlite.save, batch, rounds, progress)
                     for batch in BATCHES_A_TURN
                 }
             finally:
-                ours.close()
-                theirs.close()
+                raft_store.close()
+                sqlite.close()
     except (OSError, sqlite3.Error, BlixardError) as error:
         raise CannotMeasure(f"the logs cannot be written below /var/tmp: {error}") from error
     return Report(
@@ -132,7 +131,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 class Spent(NamedTuple):
-    """What one side spent on one record in one round."""
+    """One side's cost per record in one round."""
 
     seconds: float
     cpu_seconds: float
@@ -145,7 +144,7 @@ def _compare(
     rounds: int,
     progress: Progress,
 ) -> dict[str, dict[str, float]]:
-    """Records a second and processor time of both, in turn."""
+    """Return the records per second and CPU time of both sides, measured in turn."""
     sides = {"file": ours, "sqlite": theirs}
     spent: dict[str, list[Spent]] = {side: [] for side in sides}
     for number in range(rounds + 1):
@@ -154,19 +153,26 @@ def _compare(
             for side, save in sides.items():
                 turns[side].append(_turn(save, batch))
         if number:  # the first round warms up
-            for side, each in turns.items():
-                spent[side].append(Spent(*(sum(one) / TURNS for one in zip(*each, strict=True))))
+            for side, costs in turns.items():
+                spent[side].append(
+                    Spent(*(sum(column) / TURNS for column in zip(*costs, strict=True)))
+                )
     ratios = [b.seconds / a.seconds for a, b in zip(spent["file"], spent["sqlite"], strict=True)]
     figures = {
         side: {
-            "records_per_second": 1 / statistics.median(one.seconds for one in each),
-            "cpu_microseconds_per_record": statistics.median(one.cpu_seconds for one in each) * 1e6,
+            "records_per_second": 1 / statistics.median(cost.seconds for cost in costs),
+            "cpu_microseconds_per_record": statistics.median(cost.cpu_seconds for cost in costs)
+            * 1e6,
         }
-        for side, each in spent.items()
+        for side, costs in spent.items()
     }
     figures["file"]["ratio"] = statistics.median(ratios)
-    said = ", ".join(f"{side} {kinds['records_per_second']:.0f}" for side, kinds in figures.items())
-    progress(f"batches of {batch}: records a second: {said}; ratio {figures['file']['ratio']:.2f}")
+    summary = ", ".join(
+        f"{side} {kinds['records_per_second']:.0f}" for side, kinds in figures.items()
+    )
+    progress(
+        f"batches of {batch}: records a second: {summary}; ratio {figures['file']['ratio']:.2f}"
+    )
     return figures
 
 

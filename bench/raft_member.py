@@ -1,4 +1,4 @@
-"""What members of our side keep and serve: a table of keys and values, as etcd's do."""
+"""The service that Blixard's members run in the Raft benchmarks: a key-value table like etcd's."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ PUT, PUT_MANY, LEADS = "/bench.Table/Put", "/bench.Table/PutMany", "/bench.Table
 KEY_BYTES = 16
 
 OPTIONS = Options(snapshot_entries=100_000)
-"""A snapshot as often as etcd makes one."""
+"""Take snapshots as often as etcd does."""
 
 
 class Table(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
-    """A tests.support.engines.Service. A command is a key of 16 bytes and what it is to hold."""
+    """A tests.support.engines.Service. A command is a 16-byte key followed by the value."""
 
     engine: RaftEngine
 
@@ -62,7 +62,7 @@ class Table(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         return b""
 
     async def _put_many(self, frames: AsyncIterator[bytes], _: Any) -> AsyncIterator[bytes]:
-        """Answers each frame when all its commands are applied."""
+        """Reply to each frame once all its commands are applied."""
         async for frame in frames:
             payloads = msgspec.msgpack.decode(frame, type=Sequence[bytes])
             await asyncio.gather(*map(self.engine.submit, payloads))

@@ -1,9 +1,12 @@
-"""A large cluster's state: 100,000 VMs on three daemons, and 100 who wait for a change.
+"""Scale: 100,000 VMs on three daemons, with 100 clients waiting for a change.
 
-The VMs belong to hosts that do not run here. Measured are a snapshot of that state, a daemon's
-start with it, how long two more take to start, join and be voters, each daemon's memory, and how
-long after an order was accepted 100 clients, a third at each member, have seen it carried out
-(WaitVm).
+The VMs belong to hosts that do not run here. The benchmark measures:
+
+- the time to snapshot that state, and to start a daemon with it;
+- the time for two more daemons to start, join and become voters;
+- each daemon's memory;
+- the time from an accepted request until 100 clients, a third on each member, see its effect
+  (WaitVm).
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ SEEN_SECONDS_MAX = 1.0
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     vms, changes = (10_000, 4) if quick else (VMS, 20)
     try:
         with scratch_directory() as root:
@@ -89,7 +92,7 @@ async def _measure(root: Path, vms: int, changes: int, progress: Progress) -> di
 
 
 async def _changes(cluster: Cluster, root: Path, changes: int, progress: Progress) -> list[float]:
-    """How long each follower took to see each change."""
+    """Return the time that each client took to see each change."""
     disk = root / "disk.raw"
     disk.write_bytes(bytes(2**20))
     seen: list[float] = []
@@ -106,8 +109,8 @@ async def _changes(cluster: Cluster, root: Path, changes: int, progress: Progres
             on = number % 2 == 0
             condition = WaitCondition.RUNNING if on else WaitCondition.STOPPED
             async with asyncio.TaskGroup() as tasks:
-                waiting = [tasks.create_task(_waits(one, condition)) for one in followers]
-                await asyncio.sleep(1)  # until all wait; nothing says so
+                waiting = [tasks.create_task(_waits(client, condition)) for client in followers]
+                await asyncio.sleep(1)  # there is no signal that all clients are waiting
                 order = first.start_vm("watched") if on else first.stop_vm("watched", force=True)
                 await order
                 accepted = time.perf_counter()
@@ -119,6 +122,6 @@ async def _changes(cluster: Cluster, root: Path, changes: int, progress: Progres
 
 
 async def _waits(follower: AsyncClient, condition: WaitCondition) -> float:
-    """When it saw the watched VM meet a condition."""
+    """Wait until the watched VM meets a condition, and return the time."""
     await follower.wait_vm("watched", [condition])
     return time.perf_counter()

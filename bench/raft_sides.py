@@ -1,4 +1,4 @@
-"""Two clusters of three members on loopback, ours and etcd's, with one client's view of both."""
+"""Runs three-member Blixard and etcd clusters on loopback, behind a common client interface."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.etcd import Etcd, etcd
 
 SIZE = 3
 BATCHES = 4
-"""How many calls with many values may be under way at once."""
+"""The maximum number of concurrent batched calls."""
 
 Put = Callable[[Sequence[bytes]], Awaitable[object]]
 """Writes values under new keys, and returns when all are committed and applied."""
@@ -36,32 +36,32 @@ class Side(Protocol):
     numbers: Sequence[int]
 
     async def leader(self) -> int:
-        """Who leads, as soon as somebody does."""
+        """Wait for a leader and return its number."""
         ...
 
     def address(self, number: int) -> str:
-        """Where clients reach a member."""
+        """Return a member's client address."""
         ...
 
     def kill(self, number: int) -> None:
-        """kill -9."""
+        """Kill a member with SIGKILL."""
         ...
 
     def start(self, number: int) -> None:
-        """Start a killed member again, and return at once."""
+        """Restart a killed member, without waiting."""
         ...
 
     def put(self, channel: grpc.aio.Channel) -> Put:
-        """Writes the one value that it is given."""
+        """Return a Put that writes a single value."""
         ...
 
     def put_many(self, channel: grpc.aio.Channel) -> Put:
-        """Writes many values in one call."""
+        """Return a Put that writes many values in one call."""
         ...
 
 
 class Ours:
-    """The daemon's engine and wire, with a table of keys."""
+    """The daemon's Raft engine and transport, with a key-value table."""
 
     def __init__(self, running: Engines) -> None:
         self._engines = running
@@ -79,7 +79,7 @@ class Ours:
                         if await channel.unary_unary(LEADS)(b""):
                             return number
                     except grpc.aio.AioRpcError:
-                        pass  # it has not started yet
+                        pass  # the member has not started yet
             await asyncio.sleep(0.02)
 
     def put(self, channel: grpc.aio.Channel) -> Put:
@@ -89,7 +89,7 @@ class Ours:
 
     def put_many(self, channel: grpc.aio.Channel) -> Put:
         """See Side."""
-        # A stream answers in order: there is one for each call that is under way.
+        # A stream replies in order, so each concurrent call needs its own stream.
         idle = [channel.stream_stream(PUT_MANY)() for _ in range(BATCHES)]
 
         async def put(values: Sequence[bytes]) -> object:
@@ -104,7 +104,7 @@ class Ours:
 
 
 class Theirs:
-    """etcd."""
+    """The etcd cluster."""
 
     def __init__(self, running: Etcd) -> None:
         self._etcd = running
@@ -115,10 +115,12 @@ class Theirs:
     async def leader(self) -> int:
         """See Side."""
         while True:
-            said = await asyncio.to_thread(self._etcd.ctl, "endpoint", "status", "--write-out=json")
-            for one in json.loads(said):
-                if one["Status"].get("leader") == one["Status"]["header"]["member_id"]:
-                    return self._etcd.endpoints.index(one["Endpoint"])
+            output = await asyncio.to_thread(
+                self._etcd.ctl, "endpoint", "status", "--write-out=json"
+            )
+            for status in json.loads(output):
+                if status["Status"].get("leader") == status["Status"]["header"]["member_id"]:
+                    return self._etcd.endpoints.index(status["Endpoint"])
 
     def address(self, number: int) -> str:
         """See Side."""
@@ -139,19 +141,19 @@ class Theirs:
 
 @contextmanager
 def both_sides() -> Iterator[tuple[Mapping[str, Side], str]]:
-    """Both clusters by name, running, with files on the same disk; and etcd's version.
+    """Run both clusters on the same disk. Yield the clusters by name, and etcd's version.
 
-    :raises CannotMeasure: where there is no etcd.
+    :raises CannotMeasure: if etcd is not installed.
     """
     if shutil.which("etcd") is None or shutil.which("etcdctl") is None:
         raise CannotMeasure("there is no etcd: install etcd-server and etcd-client")
     with ExitStack() as stack:
         directory = tempfile.TemporaryDirectory(prefix="bench-", dir="/var/tmp")
         root = Path(stack.enter_context(directory))
-        ours = stack.enter_context(engines(root, Table, size=SIZE, options=OPTIONS))
-        theirs = stack.enter_context(etcd(root, members=SIZE))
-        version = theirs.ctl("version").splitlines()[0].split()[-1]
-        yield {"raft": Ours(ours), "etcd": Theirs(theirs)}, version
+        blixard = stack.enter_context(engines(root, Table, size=SIZE, options=OPTIONS))
+        baseline = stack.enter_context(etcd(root, members=SIZE))
+        version = baseline.ctl("version").splitlines()[0].split()[-1]
+        yield {"raft": Ours(blixard), "etcd": Theirs(baseline)}, version
 
 
 def _key() -> bytes:

@@ -1,4 +1,4 @@
-"""A web server for files that casync and zsync fetch from: single and several ranges (RFC 9110)."""
+"""A web server for casync and zsync, with single and multiple ranges (RFC 9110)."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ class _Handler(BaseHTTPRequestHandler):
 
     def __init__(self, root: Path, *arguments: object) -> None:
         self._root = root
-        super().__init__(*arguments)  # type: ignore[arg-type]  # as the server gives them
+        super().__init__(*arguments)  # type: ignore[arg-type]  # passed through from the server
 
     def do_GET(self) -> None:
-        """Answer with a file below the root, or parts of it."""
+        """Send a file under the root, or the requested ranges."""
         path = self._root / self.path.strip("/")
         if not path.is_file():
             self.send_error(404)
@@ -57,13 +57,13 @@ class _Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
-    def log_message(self, format: str, *arguments: object) -> None:  # noqa: A002 - its name there
-        """Say nothing."""
+    def log_message(self, format: str, *arguments: object) -> None:  # noqa: A002 - the base class's name
+        """Suppress request logging."""
 
 
 @contextlib.contextmanager
 def serving(root: Path) -> Iterator[str]:
-    """Serve a directory on loopback meanwhile; its address."""
+    """Serve a directory on loopback for the duration of the block, and yield its URL."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(_Handler, root))
     thread = threading.Thread(target=server.serve_forever)
     thread.start()

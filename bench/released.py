@@ -1,7 +1,8 @@
-"""The daemon's processor time for a call, beside that of version 0.5.0.
+"""The daemon's CPU time per call, compared with version 0.5.0.
 
-Both daemons run at once with the fake backend and a hundred VMs, and take short turns at the calls
-of `api`: so what else the machine does meets both alike. Needs the checkout's history.
+Both daemons run at the same time, with the fake backend and 100 VMs. They alternate in short turns
+on the calls of bench.api, so that other load on the machine affects both equally. Needs the Git
+history.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from tests.support.history import has, program_of
 
 CALLS = 128
 REST_SECONDS = 0.01
-"""What a daemon does about a change after its reply belongs to the call."""
+"""Pause after each turn, so that work done after a reply is counted for the call."""
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     if not has(COMMIT):
         raise CannotMeasure("version 0.5.0 is not in the history here: git fetch --unshallow")
     rounds = 3 if quick else 20
@@ -68,7 +69,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 async def _measure(
     daemons: Mapping[str, DaemonProcess], rounds: int, progress: Progress
 ) -> dict[str, dict[str, float]]:
-    """By ``WIRE_CALL_OUTSTANDING`` and side: the daemon's processor time for a call, in ms."""
+    """Return the daemon's CPU ms per call, by ``WIRE_CALL_OUTSTANDING`` and side."""
     spent: dict[str, dict[str, float]] = defaultdict(lambda: dict.fromkeys(daemons, 0.0))
     async with AsyncExitStack() as stack:
         work: dict[str, dict[str, Calls]] = {}
@@ -77,7 +78,7 @@ async def _measure(
             for call in work[side].values():
                 await drive(call, calls=VMS, outstanding=1)
         for number in range(rounds):
-            sides = sorted(daemons, reverse=bool(number % 2))  # neither is always the first
+            sides = sorted(daemons, reverse=bool(number % 2))  # alternate which side goes first
             for outstanding, name, side in product(OUTSTANDING, work["new"], sides):
                 before = thread_seconds(daemons[side].pid)
                 await drive(work[side][name], calls=CALLS, outstanding=outstanding)

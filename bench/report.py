@@ -1,4 +1,4 @@
-"""What a benchmark hands back, and its JSON form."""
+"""Defines a benchmark's report and its JSON form."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from blixard import __version__
 
 Progress = Callable[[str], None]
-"""Told in a line what is being done; the command writes it to standard error."""
+"""Receives a one-line progress message. The command writes it to standard error."""
 
 _HOLDS: Mapping[str, Callable[[float, float], bool]] = {
     "<=": operator.le,
@@ -22,12 +22,12 @@ _HOLDS: Mapping[str, Callable[[float, float], bool]] = {
 
 
 class CannotMeasure(Exception):
-    """This host lacks what the benchmark needs; the message says what to do about it."""
+    """This host lacks a prerequisite of the benchmark. The message explains how to fix that."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Target:
-    """One figure and what it should be. `what` names it with its unit."""
+    """A measured figure and its target. `what` names the figure and its unit."""
 
     what: str
     value: float
@@ -40,7 +40,7 @@ class Target:
 
     @property
     def holds(self) -> bool:
-        """Whether the figure is as it should be; a figure that is no number is not."""
+        """Whether the figure meets its target. NaN never does."""
         return _HOLDS[self.op](self.value, self.target)
 
 
@@ -48,8 +48,8 @@ class Target:
 class Report:
     """The outcome of one benchmark.
 
-    :param versions: of everything that was measured; a missing peer says ``missing: why``.
-    :param runs: how often each figure was taken.
+    :param versions: the versions of all measured software; ``missing: why`` for a missing tool.
+    :param runs: how many times each figure was measured.
     :param results: figures, with the unit in the name.
     """
 
@@ -60,7 +60,7 @@ class Report:
     versions: Mapping[str, str] = field(default_factory=dict)
 
     def as_dict(self) -> dict[str, object]:
-        """The JSON object; a figure that is no number becomes null, since JSON has none."""
+        """Return the JSON object. Non-finite figures become null, because JSON cannot hold them."""
         return {
             "name": self.name,
             "versions": {
@@ -73,13 +73,13 @@ class Report:
             "results": {key: _plain(value) for key, value in self.results.items()},
             "targets": [
                 {
-                    "what": one.what,
-                    "value": _plain(one.value),
-                    "op": one.op,
-                    "target": one.target,
-                    "holds": one.holds,
+                    "what": target.what,
+                    "value": _plain(target.value),
+                    "op": target.op,
+                    "target": target.target,
+                    "holds": target.holds,
                 }
-                for one in self.targets
+                for target in self.targets
             ],
         }
 

@@ -1,8 +1,8 @@
-"""Calls over QUIC beside gRPC: 300 bytes each way, with one and with 64 outstanding.
+"""Calls over QUIC compared with gRPC: 300 bytes each way, with 1 and with 64 outstanding.
 
-A server in a process of its own answers at once; one process calls it over both wires in turn,
-with TLS and a token. uvloop runs both processes. gRPC is there twice: as nodes serve it (`grpc`),
-which is what QUIC is held against, and by the server of the library grpcio.
+A server in a separate process replies immediately. One client process calls it over both transports
+in turn, with TLS and a token. Both processes use uvloop. gRPC is measured twice: with the server
+that nodes use (`grpc`), which is the baseline for QUIC, and with the grpcio library's server.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ RATE_MIN = 1.7
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     try:
         versions = {name: version(name) for name in ("aioquic", "grpcio", "uvloop")}
     except PackageNotFoundError as missing:
@@ -61,7 +61,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 async def _measure(
     rounds: int, calls: int, progress: Progress
 ) -> tuple[dict[str, Load], dict[str, float]]:
-    """The loads by ``WIRE_OUTSTANDING``, and the server's processor time for a call."""
+    """Return the loads by ``WIRE_OUTSTANDING``, and the server's CPU time per call."""
     from bench import rpc_sides as sides  # noqa: PLC0415 - it needs uvloop
 
     async def call(client: Endpoint, _: int) -> object:
@@ -85,6 +85,6 @@ async def _measure(
                         cpu[key] += (usage(server.pid).cpu_seconds - before) * 1e6
                 progress(f"round {number}")
     return (
-        {key: middle(one) for key, one in loads.items()},
+        {key: middle(runs) for key, runs in loads.items()},
         {key: spent / (rounds * calls) for key, spent in cpu.items()},
     )

@@ -1,4 +1,4 @@
-"""Both sides of the benchmark `rpc`: a server in a process of its own, and clients of it."""
+"""The server process and the clients for bench.rpc."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ from tests.support.scripted import TOKEN, ScriptedDispatcher
 
 HOST = "127.0.0.1"
 CALL_BYTES = 300
-CALL = method("ClusterService", "RenewCertificate")  # one text each way
+CALL = method("ClusterService", "RenewCertificate")  # one string each way
 REQUEST = RenewCertificateRequest(certificate_request="a" * CALL_BYTES)
 REPLY = RenewCertificateReply(certificate="b" * CALL_BYTES)
 
 
 class Server(NamedTuple):
-    """Where it listens, and its process."""
+    """The server's ports and PID."""
 
     grpc: int
     grpcio: int
@@ -53,7 +53,7 @@ class Server(NamedTuple):
 
 
 class _Answering(ScriptedDispatcher):
-    """Answers at once."""
+    """Replies immediately."""
 
     async def unary(self, call: Call) -> Value:
         return REPLY
@@ -61,11 +61,11 @@ class _Answering(ScriptedDispatcher):
 
 @contextmanager
 def serving() -> Iterator[Server]:
-    """A server of both wires, and of gRPC by the library's own server as well."""
+    """Run a server with Blixard's gRPC and QUIC transports, and grpcio's own server."""
     context = get_context("spawn")
-    ready, said = context.Pipe(duplex=False)
+    ready, sender = context.Pipe(duplex=False)
     shown = authority().issue(member(1)), certificates()
-    process = context.Process(target=_serve, args=(*shown, said), daemon=True)
+    process = context.Process(target=_serve, args=(*shown, sender), daemon=True)
     process.start()
     try:
         ports = ready.recv()
@@ -78,13 +78,13 @@ def serving() -> Iterator[Server]:
 
 @asynccontextmanager
 async def clients(server: Server) -> AsyncIterator[Mapping[str, Endpoint]]:
-    """A client of each wire, with the same token."""
+    """Yield a client for each transport, all with the same token."""
     engine = QuicEngine(authority().issue(member(2)))
-    there = Connections(engine, PeerAddress(HOST, server.quic), server_name=member(1).host)
+    connections = Connections(engine, PeerAddress(HOST, server.quic), server_name=member(1).host)
     made: dict[str, Endpoint] = {
         "grpc": GrpcClient.tls(HOST, server.grpc, token=TOKEN, ca=certificates().ca),
         "grpcio": GrpcClient.tls(HOST, server.grpcio, token=TOKEN, ca=certificates().ca),
-        "quic": QuicClient(there, token=TOKEN),
+        "quic": QuicClient(connections, token=TOKEN),
     }
     try:
         yield made
@@ -102,17 +102,17 @@ def _serve(credentials: NodeCredentials, pem: Certificates, ready: Connection) -
 
 async def _all(credentials: NodeCredentials, pem: Certificates, ready: Connection) -> None:
     dispatcher = _Answering()
-    ours = GrpcServer(dispatcher)
-    ours_port = await ours.listen_tls(HOST, 0, certificate=pem.server, key=pem.key)
-    theirs = grpc.aio.server()
+    blixard = GrpcServer(dispatcher)
+    ours_port = await blixard.listen_tls(HOST, 0, certificate=pem.server, key=pem.key)
+    library = grpc.aio.server()
     methods = Methods(
         dispatcher, partial(_identified, dispatcher), observer=unobserved, limits=Limits()
     )
-    theirs.add_generic_rpc_handlers((methods,))
-    theirs_port = theirs.add_secure_port(
+    library.add_generic_rpc_handlers((methods,))
+    theirs_port = library.add_secure_port(
         f"{HOST}:0", grpc.ssl_server_credentials([(pem.key, pem.server)])
     )
-    await theirs.start()
+    await library.start()
     admission = Admission(
         member(1), incarnation=1, admits=lambda *_: True, on_refusal=lambda _: None
     )

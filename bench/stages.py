@@ -1,7 +1,7 @@
-"""The stages of a call's way through the daemon, timed alone in this process.
+"""Times each stage of the daemon's request pipeline separately, in this process.
 
-Each figure is the processor time of one call, the mean of the fastest batch: other work on the
-host only ever adds to it (see timeit's documentation). No wire, no disk, no event loop.
+Each figure is the CPU time of one call, as the mean of the fastest batch, because other load on the
+host can only add time (see timeit's documentation). No transport, disk or event loop is involved.
 """
 
 from __future__ import annotations
@@ -56,15 +56,15 @@ SECRETS = SecretBox(bytes(32))
 
 
 def measure(*, batches: int, calls: int) -> Mapping[str, float]:
-    """Microseconds of each stage of an ApplyVm, on a state of a thousand VMs."""
+    """Return the microseconds of each stage of ApplyVm, on a state with 1,000 VMs."""
     state = filled(VMS)
     request = r.ApplyVmRequest(spec=SPEC, state=DesiredState.STOPPED)
-    wish, changing = _wish(SPEC), _wish(CHANGED)
+    unchanged, changing = _wish(SPEC), _wish(CHANGED)
     body = plan(state, changing).body
     assert body is not None
-    assert plan(state, wish).body is None
+    assert plan(state, unchanged).body is None
     command = _command(body)
-    # With a policy of the operator's own: then Cedar decides, and not the roles' table.
+    # Add a custom policy, so that Cedar decides instead of the role table.
     ruled = _applied(state, c.PutPolicy(policy=PolicyRecord(name="night", text=POLICY)))
     call = Call(method=METHOD, request=request, principal=PRINCIPAL, wire="bench")
     judge, compiled = Judge(lambda: 0), PolicySet(ruled.policies.values())
@@ -79,7 +79,7 @@ def measure(*, batches: int, calls: int) -> Mapping[str, float]:
             PRINCIPAL, METHOD.key, METHOD.permission, resources(call, ruled)[0]
         ),
         "validation": lambda: check(request),
-        "decide_unchanged": lambda: _told(plan(state, wish)),
+        "decide_unchanged": lambda: _told(plan(state, unchanged)),
         "decide_changing": lambda: _told(plan(state, changing)),
         "apply": lambda: apply(state, command),
         "view": lambda: views.vm(record, state),
@@ -96,7 +96,7 @@ def _right() -> Permission:
 
 
 def filled(vms: int) -> ClusterState:
-    """A cluster of one node with that many VMs, made by applying commands."""
+    """Return the state of a single-node cluster with `vms` VMs, built by applying commands."""
     node = NodeRecord(name=NODE, version="1", cpus=8, memory_mib=2**20, accelerator="kvm")
     image = ImageRecord(
         name="disk",
@@ -115,8 +115,8 @@ def filled(vms: int) -> ClusterState:
     ):
         state = _applied(state, body)
     for number in range(vms):
-        wish = _wish(replace(SPEC, name=f"vm-{number}"))
-        made = plan(state, wish).body
+        desired = _wish(replace(SPEC, name=f"vm-{number}"))
+        made = plan(state, desired).body
         assert made is not None
         state = _applied(state, drawn(made, SECRETS, os.urandom))
     return state
@@ -133,13 +133,13 @@ def _wish(spec: VmSpec) -> Wish:
 
 
 def _told(planned: Plan) -> tuple[str, str]:
-    """The texts of the diff, which are part of what ApplyVm decides."""
+    """Return the texts of the diff, which ApplyVm computes as part of its decision."""
     before = views.vm_text(planned.before)
     return before, before if planned.after is planned.before else views.vm_text(planned.after)
 
 
 def _command(body: c.Body) -> c.Command:
-    """A command as this node would propose it for a caller."""
+    """Return the command that this node would propose for a caller."""
     return c.Command(
         level=c.FEATURE_LEVEL,
         at_ms=1,

@@ -1,12 +1,12 @@
-"""From CreateVm on a node without the image to the guest's prompt; beside scp and libvirt.
+"""Time from CreateVm on a node without the image to the prompt, compared with scp and libvirt.
 
-- ours: CreateVm on a node of a cluster of two whose other one has the image, and WaitVm for the
-  prompt on the console. Every byte is verified, and on the disk before the guest starts;
-- theirs: ``scp`` of the same file, then what ``virsh define`` and ``virsh start`` do, by
-  libvirt-python on the same domain XML. Nothing is verified and nothing is synced.
+- Blixard: CreateVm on the node of a two-node cluster that lacks the image, then WaitVm for the
+  console prompt. Every byte is verified and synced before the guest starts.
+- Baseline: ``scp`` of the same file, then the equivalent of ``virsh define`` and ``virsh start``
+  through libvirt-python, on the same domain XML. Nothing is verified or synced.
 
-Both hosts are this machine. The guest is a small Debian in a disk with further data. Both sides
-take turns; the copy is removed after each.
+Both hosts are this machine. The guest is a small Debian on a disk padded with extra data. The two
+sides alternate, and the transferred image is removed after each run.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ GUEST = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     data_mib, runs = (256, 2) if quick else (1024, 5)
     prefix = f"bench-{os.getpid()}-"
     try:
@@ -45,7 +45,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
             image = _image(root / "guest.raw", data_mib, progress)
             peer = PlainLibvirt(root / "plain", root / "copy.raw", prefix, memory_mib=MEMORY_MIB)
             try:
-                ours, theirs = asyncio.run(_measure(root, image, peer, prefix, runs, progress))
+                blixard, baseline = asyncio.run(_measure(root, image, peer, prefix, runs, progress))
                 tools = peer.versions | versions()
             finally:
                 peer.close()
@@ -53,7 +53,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         raise CannotMeasure(f"qemu-img, ssh and sshd are needed: {error}") from error
     except (BlixardError, DaemonFailed, TimeoutError) as error:
         raise CannotMeasure(str(error)) from error
-    ours_seconds, theirs_seconds = statistics.median(ours), statistics.median(map(sum, theirs))
+    ours_seconds, theirs_seconds = statistics.median(blixard), statistics.median(map(sum, baseline))
     return Report(
         name="start",
         runs=runs,
@@ -61,10 +61,10 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results={
             "data_mib": data_mib,
             "ours_seconds_median": ours_seconds,
-            "ours_seconds_all": ours,
+            "ours_seconds_all": blixard,
             "scp_virsh_seconds_median": theirs_seconds,
-            "scp_seconds_median": statistics.median(copy for copy, _ in theirs),
-            "boot_seconds_median": statistics.median(boot for _, boot in theirs),
+            "scp_seconds_median": statistics.median(copy for copy, _ in baseline),
+            "boot_seconds_median": statistics.median(boot for _, boot in baseline),
         },
         targets=(
             Target(
@@ -78,7 +78,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 def _image(path: Path, data_mib: int, progress: Progress) -> Path:
-    """The guest's disk, with random data behind its partitions."""
+    """Build the guest's disk, with random data after its partitions."""
     progress("making the guest's image")
     subprocess.run([ROOT / "scripts" / "guest-image", GUEST], check=True, capture_output=True)
     subprocess.run(["qemu-img", "convert", "-O", "raw", GUEST, path], check=True)
@@ -92,28 +92,28 @@ def _image(path: Path, data_mib: int, progress: Progress) -> Path:
 async def _measure(
     root: Path, image: Path, peer: PlainLibvirt, prefix: str, runs: int, progress: Progress
 ) -> tuple[list[float], list[tuple[float, float]]]:
-    """Seconds of ours, and of each of their two steps."""
-    ours, theirs = [], []
+    """Return Blixard's seconds, and the baseline's seconds for the copy and the boot."""
+    blixard, baseline = [], []
     booting = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
     async with (
         Cluster(root, size=2, each={"n2": booting}) as cluster,
         AsyncClient(cluster.endpoint("n1")) as client,
     ):
-        # After two starts there the node would fetch the image again before the next one.
+        # Disable prediction. After two starts the node would otherwise prefetch the image.
         await client.set_image_rules(ImageRules(predict=False), ["predict"])
         await client.upload_image(image, "guest", "1")
         with scp(root) as copy:
             for number in range(runs):
-                ours.append(await _ours(client, f"{prefix}{number}"))
-                theirs.append(
+                blixard.append(await _ours(client, f"{prefix}{number}"))
+                baseline.append(
                     await asyncio.to_thread(_theirs, peer, copy, image, f"{prefix}peer{number}")
                 )
-                copied, booted = theirs[-1]
+                copied, booted = baseline[-1]
                 progress(
-                    f"round {number}: ours {ours[-1]:.2f} s; "
+                    f"round {number}: ours {blixard[-1]:.2f} s; "
                     f"scp {copied:.2f} s and {booted:.2f} s to the prompt"
                 )
-    return ours, theirs
+    return blixard, baseline
 
 
 async def _ours(client: AsyncClient, name: str) -> float:
@@ -139,7 +139,7 @@ def _theirs(peer: PlainLibvirt, copy: Copy, image: Path, name: str) -> tuple[flo
     while PROMPT.encode() not in log.read_bytes():
         if time.perf_counter() - copied > WAIT_SECONDS:
             raise TimeoutError(f"the guest of plain libvirt had no prompt after {WAIT_SECONDS} s")
-        time.sleep(0.01)  # as often as ours, which is told of each change, can matter
+        time.sleep(0.01)  # poll often, because Blixard's side is notified of each change
     seconds = copied - begun, time.perf_counter() - copied
     peer.down(name)
     peer.base.unlink()

@@ -1,9 +1,9 @@
-"""Stress: 1,000 VM operations at once over gRPC and QUIC, on three nodes.
+"""Stress: 1,000 concurrent VM operations over gRPC and QUIC, on three nodes.
 
-An operation is a client's whole call: each VM is created, changed, started, stopped and deleted,
-with as many VMs at a time as operations are to be under way. Half of the calls are asked of a
-member that prefers gRPC to reach the others, half of one that prefers QUIC; the third one leads.
-With the fake backend no hypervisor is measured. No client repeats a call: each error counts.
+An operation is one complete client call. Each VM is created, changed, started, stopped and deleted,
+with one VM per concurrent operation. Half of the calls go to a member that prefers gRPC between
+nodes, and half to a member that prefers QUIC. The third member is the leader. The fake backend
+keeps the hypervisor out of the measurement. Clients do not retry, so every error counts.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ MIB = 2**20
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     rounds = 1 if quick else 3
     seconds: list[float] = []
     errors: Counter[str] = Counter()
@@ -67,18 +67,18 @@ async def _measure(
     carried: Counter[str],
     progress: Progress,
 ) -> float:
-    """Fill in what the calls took and how they failed; the seconds of all together."""
+    """Record call durations and errors in the arguments, and return the total elapsed seconds."""
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         root = stack.enter_context(scratch_directory())
-        each = {"n3": {"transport.strategy.prefer_iroh_for": ALL}}
-        cluster = await enter(Cluster(root, settings=SETTINGS, each=each))
+        per_member = {"n3": {"transport.strategy.prefer_iroh_for": ALL}}
+        cluster = await enter(Cluster(root, settings=SETTINGS, each=per_member))
         clients = {
             name: await enter(AsyncClient(at, retry=NEVER, timeout=TIMEOUT_SECONDS))
             for name, at in cluster.endpoints.items()
         }
         await clients[LEADER].upload_image(_disk(root), "disk", "1")
-        # More guests are on at once than the nodes have memory for: they are none of QEMU's.
+        # The running guests exceed the nodes' memory, which is harmless with the fake backend.
         await clients[LEADER].set_placement_rules(PlacementRules(enforced=False), ["enforced"])
         if await cluster.leader() != LEADER:
             await clients[LEADER].transfer_leadership(LEADER)

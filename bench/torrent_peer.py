@@ -1,4 +1,4 @@
-"""One BitTorrent peer by libtorrent: `python -m bench.torrent_peer TORRENT DIRECTORY DONE`."""
+"""Runs one libtorrent peer: `python -m bench.torrent_peer TORRENT DIRECTORY DONE`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PORT = 6881
 
 
 def main(torrent: str, directory: str, done: str) -> None:
-    """Load a torrent's file and go on giving it; make DONE when it is whole."""
+    """Download a torrent, create the file DONE when complete, and keep seeding."""
     session = libtorrent.session(
         {
             "listen_interfaces": f"0.0.0.0:{PORT}",

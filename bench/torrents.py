@@ -1,4 +1,4 @@
-"""Torrents (BEP 3), and a tracker that names the same peers to all: `python -m bench.torrents`."""
+"""Builds torrents (BEP 3). `python -m bench.torrents` runs a tracker with fixed peers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PIECE_BYTES = 256 << 10
 
 
 def bencode(value: int | bytes | str | dict[str, object]) -> bytes:
-    """A value as torrents and trackers write it."""
+    """Encode a value in the bencode format of torrents and trackers."""
     match value:
         case int():
             return b"i%de" % value
@@ -22,12 +22,12 @@ def bencode(value: int | bytes | str | dict[str, object]) -> bytes:
         case bytes():
             return b"%d:%b" % (len(value), value)
         case _:
-            inside = b"".join(bencode(key) + bencode(one) for key, one in sorted(value.items()))  # type: ignore[arg-type]
+            inside = b"".join(bencode(key) + bencode(item) for key, item in sorted(value.items()))  # type: ignore[arg-type]
             return b"d" + inside + b"e"
 
 
 def make_torrent(file: Path, announce: str) -> bytes:
-    """The torrent of one file."""
+    """Return the torrent for one file."""
     with file.open("rb") as opened:
         hashes = b"".join(
             hashlib.sha1(piece).digest() for piece in iter(lambda: opened.read(PIECE_BYTES), b"")

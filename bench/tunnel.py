@@ -1,9 +1,9 @@
-"""What a tunnel for migrations carries over loopback; beside an image over a lane.
+"""Migration tunnel throughput over loopback, compared with an image transfer on a data channel.
 
-- ours: one stream of a tunnel between two nodes' processes, from one Unix socket to another one;
-- theirs: the movers of two daemons, which also check and store what comes.
+- tunnel: one stream between the tunnel processes of two nodes, from one Unix socket to another.
+- lane: the image movers of two daemons, which also verify and store the data.
 
-Both take turns. Processor time is that of both processes together.
+The two alternate. CPU time is the sum of both processes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ TUNNEL, LANE = "tunnel", "lane"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, mebibytes = (3, 512) if quick else (5, 2048)
     try:
         with scratch_directory() as root:
@@ -37,14 +37,14 @@ def run(*, quick: bool, progress: Progress) -> Report:
         raise CannotMeasure(str(error)) from error
     gigabytes = mebibytes * MIB / GB
     seconds = {
-        way: statistics.median(one.seconds for one in all_) for way, all_ in measured.items()
+        way: statistics.median(copy.seconds for copy in all_) for way, all_ in measured.items()
     }
     results: dict[str, object] = {"mib": mebibytes}
     for way, copies in measured.items():
         results |= {
-            f"{way}_seconds_all": [one.seconds for one in copies],
+            f"{way}_seconds_all": [copy.seconds for copy in copies],
             f"{way}_mb_per_second": gigabytes * 1000 / seconds[way],
-            f"{way}_cpu_seconds_per_gb": statistics.median(one.cpu_seconds for one in copies)
+            f"{way}_cpu_seconds_per_gb": statistics.median(copy.cpu_seconds for copy in copies)
             / gigabytes,
         }
     return Report(
@@ -87,7 +87,7 @@ async def _measure(
 
 
 async def _carried(source: TunnelHost, target: TunnelHost, mebibytes: int) -> Copied:
-    """Send so much through one stream of a new tunnel."""
+    """Time sending `mebibytes` through one stream of a new tunnel."""
     target.vm.mkdir(exist_ok=True)
     Path(target.sockets.memory).unlink(missing_ok=True)
     with socket.socket(socket.AF_UNIX) as listening:
@@ -95,14 +95,14 @@ async def _carried(source: TunnelHost, target: TunnelHost, mebibytes: int) -> Co
         listening.listen()
         offer = await target.tunnels.admit(source.name, "bench", target.sockets)
         tunnel = await source.tunnels.open(offer, source.sockets)
-        before = sum(usage(one.pid).cpu_seconds for one in (source, target))
+        before = sum(usage(host.pid).cpu_seconds for host in (source, target))
         begun = time.perf_counter()
         _, count = await asyncio.gather(
             asyncio.to_thread(_send, source.sockets.memory, mebibytes),
             asyncio.to_thread(_receive, listening),
         )
         seconds = time.perf_counter() - begun
-        cpu_seconds = sum(usage(one.pid).cpu_seconds for one in (source, target)) - before
+        cpu_seconds = sum(usage(host.pid).cpu_seconds for host in (source, target)) - before
         assert count == mebibytes * MIB
         await tunnel.close()
     return Copied(seconds, cpu_seconds)

@@ -1,12 +1,12 @@
-"""A VM's life through the daemon, beside libvirt-python and qemu-img on the same domain XML.
+"""VM lifecycle through the daemon, compared with libvirt-python and qemu-img on the same XML.
 
-- ours: CreateVm (started), WaitVm running, DeleteVm (forced), WaitVm absent, through the client
-  library over the daemon's HTTP Unix socket;
-- theirs: ``qemu-img create``, the seed copied, defineXML, create, state, destroy, undefine, files
-  removed, over one connection. Nothing is recorded and nothing is synced.
+- Blixard: CreateVm (started), WaitVm running, DeleteVm (forced) and WaitVm absent, through the
+  client library over the daemon's HTTP Unix socket.
+- Baseline: ``qemu-img create``, copy the seed, defineXML, create, state, destroy, undefine and
+  remove the files, over one connection. Nothing is recorded or synced.
 
-One at a time, and then many at once: all are running before the first is destroyed. The guest's
-boot sector halts, so that no operating system is measured. Both sides take turns.
+VMs are measured one at a time, and then many at once, where all run before the first is destroyed.
+The guest's boot sector halts, so that no operating system is measured. The two sides alternate.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ WAIT_SECONDS = 300.0
 
 
 class Life(NamedTuple):
-    """Seconds from the first call until all run, and from then until nothing is left."""
+    """The seconds from the first call until all VMs run, and from then until all are removed."""
 
     up: float
     down: float
@@ -48,23 +48,23 @@ class Life(NamedTuple):
 
 
 class Pairs(NamedTuple):
-    """The lives of each round, ours and theirs."""
+    """The timings of each round, for Blixard and for the baseline."""
 
     ours: list[Life]
     theirs: list[Life]
 
     def ratio(self) -> float:
-        """Median total of ours over median total of theirs."""
+        """Return Blixard's median total divided by the baseline's."""
         return _median_total(self.ours) / _median_total(self.theirs)
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """See the module."""
+    """Run the benchmark."""
     runs, rounds, many = (3, 3, 4) if quick else (11, 3, 50)
     prefix = f"bench-{os.getpid()}-"
     with scratch_directory() as root, _peer(root, prefix) as peer, _daemon(root) as daemon:
         try:
-            one, cpu_seconds = asyncio.run(_compare(daemon, peer, prefix, 1, runs, progress))
+            single, cpu_seconds = asyncio.run(_compare(daemon, peer, prefix, 1, runs, progress))
             crowd, _ = asyncio.run(_compare(daemon, peer, prefix, many, rounds, progress))
         except BlixardError as error:
             raise CannotMeasure(str(error)) from error
@@ -74,7 +74,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         runs=runs,
         versions=versions,
         results={
-            **_figures("one", one),
+            **_figures("one", single),
             "one_daemon_cpu_seconds_mean": cpu_seconds / runs,
             "many_vms": many,
             "many_rounds": rounds,
@@ -83,7 +83,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         targets=(
             Target(
                 what="one VM: seconds of ours over seconds of libvirt-python and qemu-img",
-                value=one.ratio(),
+                value=single.ratio(),
                 op="<=",
                 target=ONE_RATIO_MAX,
             ),
@@ -115,7 +115,7 @@ def _median_total(lives: list[Life]) -> float:
 
 @contextmanager
 def _peer(root: Path, prefix: str) -> Iterator[PlainLibvirt]:
-    """The plain side; at the end, whatever happened, no domain with the prefix is left."""
+    """Yield the baseline, and always remove the domains with the prefix afterwards."""
     base = root / "base.raw"
     base.write_bytes(BOOT_DISK)
     base.chmod(0o644)
@@ -147,11 +147,11 @@ async def _compare(
     rounds: int,
     progress: Progress,
 ) -> tuple[Pairs, float]:
-    """Both sides in turn, `count` VMs at once; the daemon's processor seconds as well."""
+    """Time both sides in turn with `count` VMs at once. Also return the daemon's CPU seconds."""
     pairs, cpu_seconds = Pairs([], []), 0.0
     async with AsyncClient(daemon.endpoint) as client:
         if not await client.images():
-            # The guests halt, and libvirt-python counts nobody's processors either.
+            # Disable capacity limits: the guests halt, and the baseline enforces none.
             await client.set_placement_rules(PlacementRules(enforced=False), ["enforced"])
             await client.upload_image(peer.base, "halt", "1")
             await _ours(client, (f"{prefix}warm",))
@@ -162,8 +162,10 @@ async def _compare(
             pairs.ours.append(await _ours(client, names))
             cpu_seconds += usage(daemon.pid).cpu_seconds - before
             pairs.theirs.append(await asyncio.to_thread(_theirs, peer, names))
-            ours, theirs = pairs.ours[-1].total, pairs.theirs[-1].total
-            progress(f"{count} at once, round {number}: ours {ours:.3f} s, theirs {theirs:.3f} s")
+            blixard, baseline = pairs.ours[-1].total, pairs.theirs[-1].total
+            progress(
+                f"{count} at once, round {number}: ours {blixard:.3f} s, theirs {baseline:.3f} s"
+            )
     return pairs, cpu_seconds
 
 
