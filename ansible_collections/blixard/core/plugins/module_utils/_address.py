@@ -2,10 +2,10 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""The grammar of addresses, wherever they are written: where a daemon listens, as text. Pure.
+"""Parses the addresses at which a daemon listens.
 
-The collection has this file word for word (scripts/write-generated copies it), so it needs the
-standard library alone and runs on the Pythons that Ansible's targets have.
+scripts/write-generated copies this file verbatim into the Ansible collection. It must therefore use
+only the standard library, and run on the Python versions of Ansible's managed hosts.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from ansible_collections.blixard.core.plugins.module_utils._spelling import Spel
 DEFAULT_SOCKET = "/run/blixard/api.sock"
 DEFAULT_ENDPOINT = f"unix://{DEFAULT_SOCKET}"
 DEFAULT_PORTS = {"https": 8001, "grpc": 7001, "quic": 7002}
-"""The wires under TLS, by their schemes."""
+"""The default port of each TLS scheme."""
 SOCKETS = ("unix", "grpc+unix")
 SEARCHES = ("dns", "mdns")
-"""Addresses that stand for endpoints still to be found."""
+"""The schemes of discovery addresses, which resolve to endpoints."""
 DNS_PORT = 53
 FORMS = (
     "unix:///PATH, https://HOST:PORT, grpc://HOST:PORT, quic://HOST:PORT, ssh://USER@HOST, "
@@ -36,15 +36,15 @@ _PASSWORD = re.compile(r"//[^/@]*:[^/@]*@")
 
 
 class AddressError(ValueError):
-    """A text that is no address; says which part is wrong, and never repeats a password."""
+    """An invalid address. The message names the invalid part, and never includes a password."""
 
 
 class Address(NamedTuple):
-    """One endpoint: a Unix socket's `path`, or `host` and `port` of a listener.
+    """An endpoint: the `path` of a Unix socket, or the `host` and `port` of a listener.
 
-    With ssh, `path` is the socket on the host's far side, `port` 0 and `user` empty are what
-    OpenSSH's configuration says. With dns, `path` is the name to look up, `host` and `port` the
-    server to ask, if not the system's. With mdns, `path` is the cluster's id, or empty: any.
+    For ssh, `path` is the socket on the remote host; `port` 0 and an empty `user` defer to
+    OpenSSH's configuration. For dns, `path` is the name to look up, and `host` and `port`
+    optionally name the DNS server. For mdns, `path` is the cluster's ID, or empty for any cluster.
     """
 
     scheme: str
@@ -55,7 +55,7 @@ class Address(NamedTuple):
 
     @property
     def is_unix(self) -> bool:
-        """Whether this is a Unix socket of this host, where the caller's uid is the credential."""
+        """Whether this is a local Unix socket, where the caller's UID is the credential."""
         return self.scheme in SOCKETS
 
     @property
@@ -65,7 +65,7 @@ class Address(NamedTuple):
 
     @property
     def is_search(self) -> bool:
-        """Whether this stands for endpoints still to be found."""
+        """Whether this is a discovery address, which resolves to endpoints."""
         return self.scheme in SEARCHES
 
     def __str__(self) -> str:
@@ -79,9 +79,9 @@ class Address(NamedTuple):
 
 
 def read_all(text: str) -> tuple[Address, ...]:
-    """The endpoints that a text names, in order of preference; commas separate them.
+    """Parse comma-separated endpoints, in order of preference.
 
-    :raises AddressError: naming the part that is wrong.
+    :raises AddressError: naming the invalid part.
     """
     if _PASSWORD.search(text):
         raise AddressError("a password has no place in an address")
@@ -90,7 +90,10 @@ def read_all(text: str) -> tuple[Address, ...]:
 
 
 def read(text: str) -> Address:
-    """One endpoint. :raises AddressError: naming the part that is wrong."""
+    """Parse one endpoint.
+
+    :raises AddressError: naming the invalid part.
+    """
     if not text:
         raise AddressError(f"an address is empty: use {FORMS}")
     scheme, colon, after = text.partition(":")
@@ -159,7 +162,7 @@ def _path(path: str, text: str) -> str:
 
 
 def _host_and_port(place: str, text: str) -> tuple[str, int]:
-    """The port is 0 where there is none."""
+    """Split HOST[:PORT]. The port is 0 if it is not given."""
     try:
         place = bracketed(place)
     except SpellingError as error:
@@ -186,6 +189,6 @@ def _port(port: str, text: str) -> int:
 
 
 def _shown(text: str) -> str:
-    """The text without what stands before an @: it may be a secret in the wrong place."""
+    """Format an address for an error, without the part before an @, which may be a secret."""
     scheme, found, rest = text.rpartition("://")
     return repr(f"{scheme}{found}{rest.rpartition('@')[2]}")

@@ -2,13 +2,13 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""SSH keys, a password and packages as user-data, alone or beside the user's own. Pure.
+"""Builds user-data from SSH keys, a password and packages, plus the user's own user-data. Pure.
 
 Sources: https://docs.cloud-init.io/en/latest/explanation/format.html and
 https://docs.cloud-init.io/en/latest/reference/merging.html
 
-The collection has this file word for word (scripts/write-generated copies it), so it writes its
-YAML without a library. The same wishes give the same bytes in every version: a VM whose user-data
+scripts/write-generated copies this file into the Ansible collection, so it writes YAML without a
+library. The same input must give the same bytes in every version, because a VM whose user-data
 differs counts as changed.
 """
 
@@ -23,34 +23,36 @@ HEADER = "#cloud-config"
 ARCHIVE = "#cloud-config-archive"
 PATCH = "#cloud-config-jsonp"
 PART_NAME = "blixard-options"
-"""The name of the part that the options make, beside the user's own."""
+"""The file name of the generated MIME part, which follows the user's own part."""
 
 _OTHERS = ("#!", "#include", "#part-handler", "#cloud-boothook", "#upstart-job", "## template:")
 _MIME_WITHIN = 4096
 _MERGE = "dict(no_replace,recurse_list)+list(append)"
-"""Lists are joined; a single value of the user's stays."""
+"""Merge rule: lists are concatenated, and the user's scalar values win."""
 _PACKAGE = re.compile(r"[A-Za-z0-9@][A-Za-z0-9+._:=~@/*^-]*")
 
 
 class FirstBootError(ValueError):
-    """What cloud-init could not do."""
+    """The input cannot be turned into valid user-data."""
 
 
 def kind_of(text: str) -> str:
-    """What cloud-init takes a text for, by its beginning; '' for nothing."""
+    """Return the header by which cloud-init recognizes the text's format; '' if there is none."""
     start = text.lstrip()[:64].lower()
-    return next((one for one in (ARCHIVE, PATCH, HEADER, *_OTHERS) if start.startswith(one)), "")
+    return next(
+        (header for header in (ARCHIVE, PATCH, HEADER, *_OTHERS) if start.startswith(header)), ""
+    )
 
 
 def is_mime(text: str) -> bool:
-    """Whether cloud-init takes a text for one of several parts."""
+    """Return whether cloud-init treats the text as a MIME multipart message."""
     return "mime-version:" in text[:_MIME_WITHIN].lower()
 
 
 def package_names(texts: Iterable[str]) -> list[str]:
-    """The packages that texts name, with commas or spaces between them.
+    """Return the package names in `texts`, which are separated by commas or spaces.
 
-    :raises FirstBootError: for a word that is none.
+    :raises FirstBootError: for an invalid package name.
     """
     names = [name for text in texts for name in re.split(r"[\s,]+", text) if name]
     for name in names:
@@ -60,11 +62,12 @@ def package_names(texts: Iterable[str]) -> list[str]:
 
 
 def user_data(own: str, keys: Sequence[str], password_hash: str, packages: Sequence[str]) -> str:
-    """User-data that gives the image's default user the keys and the password, and installs.
+    """Return user-data that sets the default user's keys and password, and installs packages.
 
-    The user's `own` goes with it byte for byte, as the first of two parts that cloud-init merges.
+    The user's `own` user-data is included unchanged, as the first of two parts that cloud-init
+    merges.
 
-    :raises FirstBootError: where that is not for cloud-init.
+    :raises FirstBootError: if `own` is not in a cloud-init format.
     """
     lines = [HEADER, *_list("ssh_authorized_keys", keys)]
     if password_hash:
@@ -99,6 +102,6 @@ def _list(key: str, items: Sequence[str]) -> list[str]:
 
 
 def _quoted(text: str) -> str:
-    """A text in YAML's double quotes, in ASCII."""
+    """Return the text as a double-quoted YAML scalar in ASCII."""
     escaped = re.sub(r'["\\]', r"\\\g<0>", text)
     return '"' + re.sub(r"[^ -~]", lambda found: f"\\U{ord(found[0]):08x}", escaped) + '"'

@@ -2,13 +2,13 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""A guest's password as /etc/shadow has it, so that the password itself goes nowhere. Pure.
+"""Hashes a guest's password for /etc/shadow, so that the password itself is never sent. Pure.
 
-SHA-512-crypt is the strongest form that every cloud-init takes for a hash. It is written out here
-because Python 3.13 has no module crypt, and the collection may use no library.
-Source: https://www.akkadia.org/drepper/SHA-crypt.txt
+SHA-512-crypt is the strongest format that every cloud-init version recognizes as a hash. It is
+implemented here because Python 3.13 has no crypt module, and the Ansible collection must not use
+third-party libraries. Source: https://www.akkadia.org/drepper/SHA-crypt.txt
 
-The collection has this file word for word (scripts/write-generated copies it).
+scripts/write-generated copies this file into the Ansible collection.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ _OTHER = re.compile(r"\$(y|gy|7|2b|argon2i?d?|[156]|2[ay])\$[^$\s]+\$\S*")
 
 
 class PasswordError(ValueError):
-    """A password that a guest could not be given; nothing of it is quoted."""
+    """An unusable password. The message never quotes the password."""
 
 
 def hashed(password: str, vm: str) -> str:
-    """The hash of a VM's password; one that is a hash already stays.
+    """Return the hash of a VM's password. A supported hash is returned unchanged.
 
-    The salt follows from the VM's name: the same password gives the same user-data again, so that
-    a second run changes nothing, and another VM another hash.
+    The salt is derived from the VM's name. So the same password yields the same user-data, which
+    keeps repeated runs idempotent, while different VMs get different hashes.
 
-    :raises PasswordError: for what nobody could log in with.
+    :raises PasswordError: for a password that could not be used to log in.
     """
     if _KNOWN.fullmatch(password):
         return password
@@ -61,7 +61,7 @@ def hashed(password: str, vm: str) -> str:
 
 
 def sha512_crypt(secret: bytes, salt: str, rounds: int) -> str:
-    """``$6$rounds=N$SALT$HASH``, for a salt of at most 16 characters."""
+    """Return ``$6$rounds=N$SALT$HASH``, for a salt of at most 16 characters."""
     salted, length = salt.encode(), len(secret)
     other = sha512(secret + salted + secret).digest()
     first = sha512(secret + salted + _repeated(other, length))
@@ -82,7 +82,7 @@ def _repeated(digest: bytes, length: int) -> bytes:
 
 
 def _written(digest: bytes) -> str:
-    """The 64 bytes in crypt's own base 64: in threes, each 21 apart, whose first takes turns."""
+    """Encode 64 bytes in crypt's base 64: triples of bytes 21 apart, in rotating order."""
     text = ""
     for at in range(21):
         three = bytes(digest[at + 21 * ((at + step) % 3)] for step in range(3))

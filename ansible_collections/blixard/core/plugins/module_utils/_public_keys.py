@@ -2,11 +2,11 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Public SSH keys as people have them, as lines for authorized_keys. Pure.
+"""Converts public SSH keys in common formats to authorized_keys lines. Pure.
 
-Sources: sshd(8), "AUTHORIZED_KEYS FILE FORMAT"; RFC 4716 for what PuTTY saves; RFC 4253, 6.6.
+Sources: sshd(8), "AUTHORIZED_KEYS FILE FORMAT"; RFC 4716 for PuTTY's format; RFC 4253, 6.6.
 
-The collection has this file word for word (scripts/write-generated copies it).
+scripts/write-generated copies this file into the Ansible collection.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _FIELDS = {
     "sk-ssh-ed25519@openssh.com": 3,
     "sk-ecdsa-sha2-nistp256@openssh.com": 4,
 }
-"""The kinds of keys, with the number of fields that a whole one has."""
+"""The key types, each with the number of fields in a complete key."""
 _KIND = "|".join(map(re.escape, _FIELDS))
 _LINE = re.compile(
     rf'(?:(?P<options>(?:[\w,=-]|"(?:\\.|[^"\\])*")+)\s+)??'
@@ -47,16 +47,16 @@ _PRIVATE = re.compile(r"PRIVATE KEY ?----|PuTTY-User-Key-File")
 
 
 class PublicKeyError(ValueError):
-    """A text that has no public key, or a broken one; nothing of it is quoted."""
+    """The text has no public key, or a malformed key. The message never quotes the text."""
 
 
 def is_key(given: str) -> bool:
-    """Whether this is meant as a key, even a wrong one, and not as the name of a file."""
+    """Return whether the argument is meant as a key, even an invalid key, and not a file name."""
     return bool(re.search(rf"(?:{_KIND})\s|\n|AAAA[\w+/]{{20}}", given) or _PRIVATE.search(given))
 
 
 def read(text: str) -> list[str]:
-    """The keys of a text: one, an authorized_keys file, or what PuTTY saves.
+    """Return the keys in a text: a single key, an authorized_keys file, or a PuTTY export.
 
     :raises PublicKeyError: naming the line.
     """
@@ -67,7 +67,7 @@ def read(text: str) -> list[str]:
     keys = []
     trimmed = "\n".join(line.rstrip() for line in with_line_feeds(text).split("\n"))
     for number, line in enumerate(_BLOCK.sub(_as_line, trimmed).split("\n"), 1):
-        written = line.strip().lstrip("\ufeff")  # files that were joined have a mark each
+        written = line.strip().lstrip("\ufeff")  # concatenated files may each have a BOM
         if written and not written.startswith("#"):
             keys.append(_key(written, number))
     if not keys:
@@ -86,12 +86,12 @@ def _key(line: str, number: int) -> str:
         raise PublicKeyError(
             f"line {number}: the key is cut or damaged: copy it again, as one line"
         )
-    comment = "".join(one if one.isprintable() else " " for one in found["comment"] or "")
+    comment = "".join(char if char.isprintable() else " " for char in found["comment"] or "")
     return " ".join(filter(None, (found["options"], found["kind"], found["key"], comment)))
 
 
 def _fields(key: str) -> list[bytes]:
-    """The fields of a key, each of which has its length before it; none where that is wrong."""
+    """Return the length-prefixed fields of a base64 key; an empty list if it is malformed."""
     try:
         rest = base64.b64decode(key, validate=True)
     except ValueError:
@@ -107,12 +107,13 @@ def _fields(key: str) -> list[bytes]:
 
 
 def _as_line(block: re.Match[str]) -> str:
-    """A key of RFC 4716 in OpenSSH's form, on as many lines, so that the others keep theirs."""
+    """Convert an RFC 4716 key to OpenSSH's format, padded so that line numbers stay valid."""
     lines = [line.strip() for line in block[1].replace("\\\n", "").split("\n")]
     key = "".join(line for line in lines if ":" not in line)
     comments = [
         line[8:].strip().strip('"') for line in lines if line.lower().startswith("comment:")
     ]
     kind = b"".join(_fields(key)[:1]).decode("ascii", "replace")
-    words = [kind if kind in _FIELDS else "ssh-rsa", key, *comments]  # then it is called damaged
+    # An unknown type is then reported as damaged.
+    words = [kind if kind in _FIELDS else "ssh-rsa", key, *comments]
     return " ".join(words) + "\n" * block[0].count("\n")

@@ -2,10 +2,10 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""A program for the far side of SSH that joins its own input and output to a Unix socket.
+"""Provides a program that runs on an SSH server and relays its stdin and stdout to a Unix socket.
 
-For where the server opens no such sockets itself, and for clients that run the command ssh. The
-collection has this file word for word (scripts/write-generated copies it).
+It is used if the SSH server does not forward Unix sockets, and by clients that run the ssh command.
+scripts/write-generated copies this file verbatim into the Ansible collection.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from __future__ import annotations
 import shlex
 
 MARK = b"blixard-relay:"
-"""Begins the line that comes before all else, but after what a login shell may print. The rest of
-it is 0, or the errno for which the socket could not be opened."""
+"""Prefix of the relay's first line, which may follow output from a login shell. The rest of the
+line is 0, or the errno with which opening the socket failed.
+"""
 
 NOISE_BYTES_MAX = 65536
 
@@ -54,22 +55,22 @@ os._exit(0)
 
 
 def command(path: str) -> str:
-    """The command line that starts it, for whatever shell is there."""
+    """Return a command line that starts the relay in any shell."""
     start = "import sys;exec(bytes.fromhex(sys.argv.pop()))"
     return f"exec python3 -ISc '{start}' {shlex.quote(path)} {_PROGRAM.hex()}"
 
 
 class Greeting:
-    """Looks for the line with `MARK` in what the far side prints; give it one byte at a time."""
+    """Finds the line with `MARK` in the remote output. Feed it one byte at a time."""
 
     def __init__(self) -> None:
         self._line = bytearray()
         self._seen = 0
 
     def feed(self, byte: bytes) -> int | None:
-        """The number in the line, once it is complete: 0, or why the socket is not open.
+        """Return the line's number (0 or an errno) once the line is complete, and None before.
 
-        :raises ValueError: where it does not come.
+        :raises ValueError: if the output ends, or grows too long, without the line.
         """
         self._seen += 1
         if not byte or self._seen > NOISE_BYTES_MAX:

@@ -2,10 +2,10 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Texts as editors and other programs save them: their encodings, and what only looks right. Pure.
+"""Decodes text files as editors save them, and detects look-alike characters.
 
-The collection has this file word for word (scripts/write-generated copies it), so it needs the
-standard library alone and runs on the Pythons that Ansible's targets have.
+scripts/write-generated copies this file verbatim into the Ansible collection. It must therefore use
+only the standard library, and run on the Python versions of Ansible's managed hosts.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ import codecs
 import re
 
 MARK = "\ufeff"
-"""The byte order mark, which programs on Windows put before a text."""
+"""The byte order mark, which Windows programs write at the start of a text file."""
 QUOTES = "\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u00ab\u00bb"
-"""What word processors, chats and web pages make of ' and "."""
+"""The typographic quotes that word processors, chats and web pages substitute for ' and "."""
 SPACES = "\u00a0\u2002\u2003\u2007\u2009\u202f\u3000"
 INVISIBLE = "\u200b\u200e\u200f\u2060\ufeff"
 DASHES = "\u2010\u2011\u2013\u2014\u2212"
@@ -27,8 +27,8 @@ _LOOKALIKES = (
     (INVISIBLE, "an invisible character: delete it"),
     (DASHES, "a typographic dash: write a plain hyphen"),
 )
-# UTF-32 first: its little-endian mark begins with that of UTF-16. Without a mark, the zero bytes
-# of the first characters tell (RFC 4627, 3); no text in UTF-8 has them.
+# UTF-32 comes first because its little-endian mark begins with that of UTF-16. Without a mark, the
+# zero bytes in the first characters identify the encoding (RFC 4627, 3); UTF-8 text has none.
 _ENCODINGS = (
     ("utf-32-le", codecs.BOM_UTF32_LE, rb"[^\0]\0\0\0"),
     ("utf-32-be", codecs.BOM_UTF32_BE, rb"\0\0\0[^\0]"),
@@ -45,7 +45,7 @@ _LINE_END = re.compile(r"\r\n?")
 
 
 class NotText(ValueError):
-    """Bytes that are no text; `line` is where that shows. Nothing of them is quoted."""
+    """The data is not text; `line` locates the problem. The message never quotes the data."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(f"line {line}: {problem}")
@@ -54,9 +54,9 @@ class NotText(ValueError):
 
 
 def decode(data: bytes) -> str:
-    """The text of UTF-8, UTF-16 or UTF-32, without a byte order mark. Line ends stay.
+    """Decode UTF-8, UTF-16 or UTF-32, and strip the byte order mark. Line endings are kept.
 
-    Older encodings cannot be told from each other, so they are refused. :raises NotText: for them.
+    :raises NotText: for other data, including legacy encodings, which cannot be told apart.
     """
     for beginning, problem in _NO_TEXT:
         if data.startswith(beginning):
@@ -75,23 +75,23 @@ def decode(data: bytes) -> str:
 
 
 def unmarked(text: str) -> str:
-    """A text without the byte order marks before it."""
+    """Return the text without leading byte order marks."""
     return text.lstrip(MARK)
 
 
 def with_line_feeds(text: str) -> str:
-    """A text whose lines all end as on Unix."""
+    """Return the text with Unix line endings."""
     return _LINE_END.sub("\n", text)
 
 
 def place(text: str, offset: int) -> tuple[int, int]:
-    """Line and column, from 1, of a character."""
+    """Return the 1-based line and column of the character at `offset`."""
     before = with_line_feeds(text[:offset])
     return before.count("\n") + 1, len(before) - before.rfind("\n")
 
 
 def lookalike(character: str) -> str:
-    """What a character is that only looks like a plain one, and what to do; '' for any other."""
+    """Describe a look-alike character and how to fix it. Return '' for any other character."""
     for characters, problem in _LOOKALIKES:
         if len(character) == 1 and character in characters:
             return problem
@@ -99,5 +99,5 @@ def lookalike(character: str) -> str:
 
 
 def is_in_typographic_quotes(text: str) -> bool:
-    """Whether a value has kept the quotes that were meant to stand around it."""
+    """Return whether a value is enclosed in typographic quotes, which were meant as delimiters."""
     return len(text) > 1 and text[0] in QUOTES and text[-1] in QUOTES

@@ -2,12 +2,12 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Values as people type them: sizes, durations, MAC addresses, IPv6 addresses, pairs. Pure.
+"""Parses user input: sizes, durations, MAC addresses, IPv6 addresses and key-value pairs.
 
-What has one meaning is taken. What could have two is refused, with both ways to write it.
+Unambiguous input is accepted. Ambiguous input is rejected with a message that shows both forms.
 
-The collection has this file word for word (scripts/write-generated copies it), so it needs the
-standard library alone and runs on the Pythons that Ansible's targets have.
+scripts/write-generated copies this file verbatim into the Ansible collection. It must therefore use
+only the standard library, and run on the Python versions of Ansible's managed hosts.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MAC_PATTERN = (
     "[0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}|[0-9A-Fa-f]{2}(?:-[0-9A-Fa-f]{2}){5}"
     r"|[0-9A-Fa-f]{4}(?:\.[0-9A-Fa-f]{4}){2}|[0-9A-Fa-f]{12}"
 )
-"""With colons, as Windows writes it, as switches do, and bare."""
+"""Matches a MAC address with colons, with hyphens (Windows), with dots (switches), or bare."""
 
 _NUMBER = r"(?:[0-9]{1,15}(?:\.[0-9]{1,30})?|\.[0-9]{1,30})"
 _SIZE = re.compile(rf"({_NUMBER})\s*([A-Za-z]*)")
@@ -56,13 +56,15 @@ _SHOWN_CHARACTERS = 40
 
 
 class SpellingError(ValueError):
-    """A text that is no such value, or could be two; says how to write it."""
+    """The input is invalid or ambiguous. The message explains how to write it."""
 
 
 def size(text: str, unit: int = MIB) -> int:
-    """A size such as ``2G``, ``2 GiB``, ``2Gi`` or ``1.5g``, counted in `unit` bytes.
+    """Parse a size such as ``2G``, ``2 GiB``, ``2Gi`` or ``1.5g`` into units of `unit` bytes.
 
-    A bare number is one of that unit. :raises SpellingError: otherwise.
+    A bare number is already in that unit.
+
+    :raises SpellingError: if the text is invalid.
     """
     found = _SIZE.fullmatch(text.strip())
     if found is None:
@@ -80,20 +82,25 @@ def size(text: str, unit: int = MIB) -> int:
 
 
 def rate(text: str, unit: int = MIB) -> int:
-    """A size a second, with or without ``/s``. :raises SpellingError: as `size`."""
+    """Parse a size per second, with or without ``/s``.
+
+    :raises SpellingError: as for `size`.
+    """
     return size(_PER_SECOND.sub("", text.strip()), unit)
 
 
 def duration(text: str, unit: int = 1) -> int:
-    """A duration such as ``90 s``, ``1h 30m``, ``1.5h`` or ``2 days``, counted in `unit` seconds.
+    """Parse a duration such as ``90 s``, ``1h 30m``, ``1.5h`` or ``2 days``.
 
-    A bare number is one of that unit. :raises SpellingError: otherwise.
+    The result, like a bare number, is in units of `unit` seconds.
+
+    :raises SpellingError: if the text is invalid.
     """
     return _whole(exact_duration(text, unit), text, _TIME_NAMES[unit])
 
 
 def exact_duration(text: str, unit: int = 1) -> Fraction:
-    """As `duration`, where parts of the unit count too."""
+    """Like `duration`, but allow fractions of the unit."""
     given = text.strip().lower()
     if re.fullmatch(_NUMBER, given) and Fraction(given) <= _WHOLE_MAX:
         return Fraction(given)
@@ -118,33 +125,36 @@ def exact_duration(text: str, unit: int = 1) -> Fraction:
 
 
 def mac(text: str) -> str:
-    """A MAC address in lower case with colons. What is none stays, for its check to refuse."""
+    """Normalize a MAC address to lower case with colons. Leave invalid text for validation."""
     if not re.fullmatch(MAC_PATTERN, text):
         return text
     return ":".join(re.findall("[0-9a-f]{2}", text.lower()))
 
 
 def bracketed(place: str) -> str:
-    """HOST or HOST:PORT, with brackets around an IPv6 address that has none.
+    """Return HOST or HOST:PORT, adding brackets around an IPv6 address that has none.
 
-    :raises SpellingError: where the last group could be a port as well.
+    :raises SpellingError: if the last group could also be a port.
     """
     host, port = place.rpartition(":")[::2]
     with_port = _is_ipv6(host) and re.fullmatch("0|[1-9][0-9]{0,4}", port) is not None
-    # No interface has a colon in its name: after a zone, only a port can follow.
-    alone = "%" not in host and _is_ipv6(place)
-    if with_port and alone:
+    # Interface names contain no colon, so only a port can follow a zone.
+    without_port = "%" not in host and _is_ipv6(place)
+    if with_port and without_port:
         raise SpellingError(
             f"{place!r} could be an address with a port or without one: write [{host}]:{port} or "
             f"[{place}]"
         )
     if with_port:
         return f"[{host}]:{port}"
-    return f"[{place}]" if alone else place
+    return f"[{place}]" if without_port else place
 
 
 def pairs(text: str) -> dict[str, str]:
-    """``a=b,c=d``; spaces around keys and values do not count. :raises SpellingError: otherwise."""
+    """Parse ``a=b,c=d``, ignoring spaces around keys and values.
+
+    :raises SpellingError: if the text is invalid.
+    """
     found: dict[str, str] = {}
     for part in text.split(",") if text.strip() else ():
         key, equals, value = (word.strip() for word in part.partition("="))
@@ -158,7 +168,7 @@ def pairs(text: str) -> dict[str, str]:
 
 def _is_ipv6(text: str) -> bool:
     try:
-        ipaddress.IPv6Address(text.partition("%")[0])  # Python 3.8 knows no zones
+        ipaddress.IPv6Address(text.partition("%")[0])  # Python 3.8 does not support zones
     except ValueError:
         return False
     return True
