@@ -82,7 +82,7 @@ class NoTunnels:
 
 
 class NoStandbyWays:
-    """`blixard.reconcile.standby_ports.StandbyWays` stub for a node without peer connections."""
+    """`blixard.reconcile.standby_ports.StandbyWays` stub for a node without peers."""
 
     def connect(self, holder: str, uuid: str, epoch: int) -> NoReturn:
         """Raise UNAVAILABLE."""

@@ -223,6 +223,8 @@ def test_a_guest_that_was_renamed_and_then_saved_goes_on(guest: Guest) -> None:
 def test_a_boot_that_virsh_does_takes_up_what_waited_for_one(guest: Guest) -> None:
     guest.client.update_vm(VmSpec(name=guest.name, memory_mib=48))
     guest.until(lambda one: one.reboot_required, "in want of a boot")
+    # The status says so before the node has written the new definition.
+    guest.until(lambda _: f">{48 * 1024}</memory>" in guest.definition, "redefined")
     guest.virsh("destroy")
     guest.virsh("start")
     guest.until(lambda one: one.state is VmState.RUNNING and not one.reboot_required, "booted")

@@ -91,7 +91,7 @@ class StoreMover:
             stored.close()
 
     async def ask(self, node: str, request: Value) -> Value:
-        """Answer a query for another node's image replicas; see blixard.services.core.Ask."""
+        """Answer a query for a node's image replicas; see blixard.services.core.Ask."""
         if not isinstance(request, r.ListVmImageCopiesRequest):
             raise BlixardError(Code.UNAVAILABLE, f"{node} has no services")
         whole = await self.confirm(request.sha256, (node,))
