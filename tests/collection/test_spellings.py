@@ -193,6 +193,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
     (
         {
             "Europe/Berlin": "Europe/Berlin",
+            "US/Eastern": "America/New_York",
             "new york": "America/New_York",
             "UTC": "UTC",
             **dict.fromkeys(("CEST", "+02:00"), Asks("Europe/Berlin")),
